@@ -37,8 +37,9 @@ impl Image {
         Striping::new(&Vec::from_iter(sites), active)
     }
 
-    /// Returns the brokers of which a new partition needs one. Those in maintenance may stop at any
-    /// time, so they count only if no other accepts replicas.
+    /// Returns the brokers of which a new partition must have at least one, as its first leader.
+    /// Brokers in maintenance may stop at any time, so they count only if no other broker accepts
+    /// replicas.
     pub(crate) fn first_leaders(&self, startable: &Electable) -> BTreeSet<BrokerId> {
         let working = &startable.brokers - &startable.in_maintenance;
         let mut brokers = working.iter().filter_map(|id| self.broker(*id));
@@ -56,8 +57,8 @@ impl Image {
             .count()
     }
 
-    /// Returns how many brokers stay if a registered one is decommissioned, and the partitions that
-    /// need more.
+    /// Returns how many brokers remain if `broker_id` is decommissioned, and the partitions whose
+    /// replication factor is higher than that.
     pub fn stranded_without(
         &self,
         broker_id: BrokerId,
@@ -86,7 +87,8 @@ impl Image {
     /// Advances the image to `index`, whose `records` are already applied.
     pub(crate) fn advance(&mut self, index: u64, records: &[Record]) {
         self.index = index;
-        // Records that rebuild an image bring their own history.
+        // Records that end with `Record::History`, as those of `to_records` do, already contain the
+        // updated history.
         if !matches!(records.last(), None | Some(Record::History(_))) {
             self.history.on_change(index);
         }
@@ -101,6 +103,31 @@ impl Image {
     /// Returns records that rebuild this image, except for its index, from an empty one.
     pub fn to_records(&self) -> Vec<Record> {
         let mut records = Vec::new();
+        self.push_cluster_records(&mut records);
+        self.push_topic_records(&mut records);
+        self.push_remote_and_mirror_records(&mut records);
+        for (resource, values) in self.all_configs() {
+            for (key, value) in values {
+                records.push(Record::Config {
+                    resource: resource.clone(),
+                    key: key.clone(),
+                    value: Some(value.clone()),
+                });
+            }
+        }
+        if self.next_producer_id.get() != 0 {
+            records.push(Record::ProducerIds {
+                next: self.next_producer_id,
+            });
+        }
+        if !self.history.is_empty() {
+            records.push(Record::History(self.history.clone()));
+        }
+        records
+    }
+
+    /// Appends the records of the cluster id, quorum, features, users, ACLs, quotas and brokers.
+    fn push_cluster_records(&self, records: &mut Vec<Record>) {
         if let Some(cluster_id) = &self.cluster_id {
             records.push(Record::Cluster {
                 cluster_id: cluster_id.clone(),
@@ -137,6 +164,9 @@ impl Image {
                 directory_ids: vec![directory_id],
             });
         }
+    }
+
+    fn push_topic_records(&self, records: &mut Vec<Record>) {
         for topic_id in self.deleted_topics.iter() {
             records.push(Record::RemoveTopic { topic_id });
         }
@@ -162,6 +192,9 @@ impl Image {
                 state: state.clone(),
             });
         }
+    }
+
+    fn push_remote_and_mirror_records(&self, records: &mut Vec<Record>) {
         records.extend(
             self.all_remote_logs()
                 .map(|(id, log)| Record::RemoteLog { id, log }),
@@ -180,27 +213,6 @@ impl Image {
                 Some(topic.as_ref().clone()),
             ));
         }
-        for (resource, values) in self.all_configs() {
-            for (key, value) in values {
-                let resource = resource.clone();
-                let key = key.clone();
-                let value = Some(value.clone());
-                records.push(Record::Config {
-                    resource,
-                    key,
-                    value,
-                });
-            }
-        }
-        if self.next_producer_id.get() != 0 {
-            records.push(Record::ProducerIds {
-                next: self.next_producer_id,
-            });
-        }
-        if !self.history.is_empty() {
-            records.push(Record::History(self.history.clone()));
-        }
-        records
     }
 
     #[inline]
@@ -309,8 +321,9 @@ impl Image {
         (topic.deletion == deletion).then_some(topic)
     }
 
-    /// Returns the log index at which a recovery from this image continues. Different survivors get
-    /// different eras, as a rule even if they hold the same image.
+    /// Returns the log index at which a quorum recovery from this image continues. Its upper bits
+    /// are the recovery epoch, which usually differs between survivors even if they hold the same
+    /// image.
     pub fn recovery_index(&self, survivor: BrokerId, seed: u64) -> u64 {
         // Small steps keep indexes exact in the 64-bit floats of Prometheus and JSON.
         let step = 1 + u64::from(survivor.get().unsigned_abs() % 32) + 32 * (seed % 16);

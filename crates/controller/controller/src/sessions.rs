@@ -37,17 +37,19 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of the TCP probe that checks whether a broker's process is alive.
 const PROBE_LIMIT: Duration = Duration::from_millis(200);
 
-/// How often per session timeout the driver wakes at least, to notice its own pauses.
+/// The minimum number of times per session timeout that the driver wakes up, so that it notices
+/// when the controller itself was paused.
 const CHECKS_PER_SESSION: u32 = 8;
 
-/// For how long a handicap must last. The reports of other voters can be two pings old.
-const HANDICAP_CONFIRMATION: Duration = Duration::from_millis(600);
+/// For how long this controller's disk or links must be worse than the other voters' before it
+/// resigns. The other voters' reports can be two pings old.
+const PENALTY_CONFIRMATION: Duration = Duration::from_millis(600);
 
-/// For how long another voter must have had more links. By then the broker at the end of the missing
-/// link is fenced, so the handover delays no failover.
-const OUTREACH_CONFIRMATION: Duration = Duration::from_secs(3);
+/// For how long another voter must reach more voters than this controller before this controller
+/// resigns. By then the unreachable node's broker is fenced, so the handover delays no failover.
+const BETTER_VOTER_CONFIRMATION: Duration = Duration::from_secs(3);
 
-/// How often the driver checks a handicap or a missing link while it lasts.
+/// How often the driver rechecks a reason to resign while that reason is being confirmed.
 const CONFIRMATION_CHECK: Duration = Duration::from_millis(50);
 
 /// The longest time that an admin response waits for all brokers to apply the change.
@@ -127,8 +129,8 @@ impl SessionHub {
     async fn drive(self: Arc<Self>, active: Arc<Active>, tasks: TaskTracker) {
         let mut index = self.cluster.index_changes();
         let mut deadline = active.since.into_std();
-        let mut handicapped_since = None;
-        let mut outreached_since = None;
+        let mut penalty_since = None;
+        let mut better_voter_since = None;
         let mut synced_index = None;
         loop {
             let applied = *index.borrow_and_update();
@@ -144,8 +146,9 @@ impl SessionHub {
             );
             self.with(|sessions| sessions.set_limits(limits));
             let reason = self.with(|sessions| sessions.resignation(now)).flatten();
-            let reason = reason.or_else(|| self.handicap(&mut handicapped_since, now));
-            if let Some(reason) = reason.or_else(|| self.outreach(&mut outreached_since, now)) {
+            let reason = reason.or_else(|| self.penalty(&mut penalty_since, now));
+            if let Some(reason) = reason.or_else(|| self.better_voter(&mut better_voter_since, now))
+            {
                 self.resign(&reason);
             }
             if self.quorum.has_resigned(active.term) {
@@ -162,7 +165,7 @@ impl SessionHub {
                 .with(|sessions| sessions.next_deadline(now))
                 .unwrap_or(now)
                 .min(now + self.limits.session / CHECKS_PER_SESSION);
-            let link_check = match handicapped_since.or(outreached_since) {
+            let link_check = match penalty_since.or(better_voter_since) {
                 Some(_) => CONFIRMATION_CHECK,
                 None => PING_INTERVAL,
             };
@@ -187,38 +190,40 @@ impl SessionHub {
         }
     }
 
-    /// Returns this voter's handicap once it has lasted. `since` is the time of its first sighting.
-    fn handicap(
+    /// Returns why this controller should resign because of its disk or links, once that has lasted
+    /// for [`PENALTY_CONFIRMATION`]. `since` tracks when it was first seen.
+    fn penalty(
         &self,
         since: &mut Option<std::time::Instant>,
         now: std::time::Instant,
     ) -> Option<String> {
         let node = self.node();
-        let handicap = self.elections.handicap(node.node_id);
-        *since = handicap.as_ref().and(since.or(Some(now)));
-        let has_lasted = now >= (*since)? + HANDICAP_CONFIRMATION;
-        handicap.filter(|_| has_lasted && node.may_resign(&self.limits, now))
+        let penalty = self.elections.penalty(node.node_id);
+        *since = penalty.as_ref().and(since.or(Some(now)));
+        let has_lasted = now >= (*since)? + PENALTY_CONFIRMATION;
+        penalty.filter(|_| has_lasted && node.may_resign(&self.limits, now))
     }
 
-    /// Like [`SessionHub::handicap`], for a single missing link. A broker at its other end would
-    /// otherwise stay without metadata, and keep sending its clients to itself.
-    fn outreach(
+    /// Returns a reason to resign once another voter has reached more voters than this controller
+    /// for [`BETTER_VOTER_CONFIRMATION`]. The broker on the unreachable node would otherwise get no
+    /// metadata, and keep directing its clients to itself.
+    fn better_voter(
         &self,
         since: &mut Option<std::time::Instant>,
         now: std::time::Instant,
     ) -> Option<String> {
-        let is_outreached = self
+        let has_better_connected_voter = self
             .peers
             .links
             .lock()
-            .is_outreached(Instant::from_std(now));
-        *since = since.or(Some(now)).filter(|_| is_outreached);
-        let is_due = now >= (*since)? + OUTREACH_CONFIRMATION;
+            .has_better_connected_voter(Instant::from_std(now));
+        *since = since.or(Some(now)).filter(|_| has_better_connected_voter);
+        let is_due = now >= (*since)? + BETTER_VOTER_CONFIRMATION;
         (is_due && self.node().may_resign(&self.limits, now))
             .then(|| "another voter reaches a node that this one does not".to_owned())
     }
 
-    /// Gives up the role if another voter is fit for it.
+    /// Resigns as the active controller, if another voter is healthy enough to take over.
     fn resign(&self, reason: &str) {
         if let Some(successor) = self.elections.fit_successor() {
             tracing::warn!(reason, %successor, "handing over the role of the active controller");
@@ -288,9 +293,10 @@ impl SessionHub {
     }
 
     async fn propose(&self, due: Due) {
-        // A quorum recovery keeps uncommitted entries. Without this check, stopping the survivor just
-        // after the others failed would remove the only replicas that are left from their ISRs
-        // (guarantee `safe-quorum-recovery`).
+        // Confirm that the quorum still commits before proposing a shutdown. A quorum recovery
+        // keeps uncommitted entries, so stopping the survivor just after the other nodes failed
+        // would otherwise remove the only remaining replicas from their ISRs (guarantee
+        // `safe-quorum-recovery`).
         if due.action == Action::BeginShutdown && self.quorum.barrier().await.is_err() {
             self.with(|sessions| sessions.proposed(due, false, now()));
             return self.wake.notify_one();
@@ -452,7 +458,8 @@ impl SessionHub {
     }
 
     pub(crate) fn beat(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch, beat: Beat) {
-        // Waking every stream for every heartbeat would take time in the square of the brokers.
+        // Wake the heartbeat streams only if something changed: waking every stream for every
+        // heartbeat would cost time quadratic in the number of brokers.
         if self.during(period, |sessions| sessions.beat(id, epoch, beat, now())) == Some(true) {
             self.notify();
         } else if self.with(|sessions| sessions.needs_attention(now())) == Some(true) {

@@ -78,7 +78,7 @@ pub(crate) async fn record_new(config: &ServerConfig) -> Result<(), ExitReason> 
     written.map_err(|error| ExitReason::Start(format!("write to {}: {error}", directory.display())))
 }
 
-/// Records that this node is the only voter of a new quorum, unless it already belongs to one.
+/// Records that this node is the only voter of a new quorum, unless it already belongs to a quorum.
 pub(crate) fn record_standalone(config: &ServerConfig) -> Result<(), ExitReason> {
     let directory = store_directory(config);
     if has_store(config) || Members::read(&directory).is_some() {
@@ -155,7 +155,8 @@ fn is_formatted_standalone(directory: &Path) -> bool {
         .map_while(Result::ok)
         .any(|(header, batch)| {
             let records = RecordIter::new(&header, batch.get(BATCH_OVERHEAD..).unwrap_or_default());
-            // The value starts with an int16 version and the number of voters plus one.
+            // The value of Kafka's voters record starts with an int16 version and the number of
+            // voters plus one, so `[0, 0, 2]` means version 0 with one voter.
             records.map_while(Result::ok).any(|record| {
                 record.key == Some(KAFKA_VOTERS_KEY) && matches!(record.value, Some([0, 0, 2, ..]))
             })

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::{Electable, Event, ReplicaEvent};
 use crate::{AlterPartition, AlterPartitionError, CommandError, Outcome, PartitionRecord, Record};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn alter_partitions(
         &mut self,
         broker_id: BrokerId,
@@ -70,8 +70,8 @@ impl Draft<'_> {
         Ok(state)
     }
 
-    /// Checks that each proposed ISR member is in service, in the broker epoch in which the leader
-    /// saw it (guarantee `isr-completeness`).
+    /// Checks that each proposed ISR member is in service, and has not registered again since the
+    /// leader saw that member in sync (guarantee `isr-completeness`).
     fn check_members(
         &self,
         proposal: &AlterPartition,

@@ -1,16 +1,18 @@
-//! Applies the reports of a challenge: see `partition/comparison.rs`.
+//! Applies the reports with which a follower and its leader compare their logs after an outage. The
+//! rules are in `partition/comparison.rs`.
 
 use std::collections::BTreeSet;
 
 use ottla_types::{BrokerEpoch, BrokerId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::ReplicaEvent;
 use crate::{Comparison, Outcome};
 
-impl Draft<'_> {
-    /// Begins or decides challenges. A report from another leader epoch changes nothing.
+impl MetadataDelta<'_> {
+    /// Starts or decides a log comparison for each report. A report from another leader epoch
+    /// changes nothing.
     pub(super) fn compare_logs(
         &mut self,
         reporter: BrokerId,

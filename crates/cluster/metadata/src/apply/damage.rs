@@ -4,19 +4,19 @@
 //! # Invariants
 //! * A damaged replica stays in the ISR until another replica with all committed records leads.
 //! * Every change bumps the leader epoch, which invalidates the replica's earlier acknowledgements
-//!   (guarantee `safe-reassignment`). Once it sees that epoch it may truncate, and it must catch up
-//!   to rejoin the ISR.
+//!   (guarantee `safe-reassignment`). In the new epoch the damaged replica may truncate its log,
+//!   and must catch up to rejoin the ISR.
 
 use std::collections::BTreeSet;
 
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::Outcome;
 use crate::elections::electable;
 use crate::partition::ReplicaEvent;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Removes damaged replicas from the ISR and ELR where that is safe. Other partitions stay
     /// unchanged, and the broker reports them again.
     pub(super) fn report_damage(

@@ -1,19 +1,20 @@
-//! Stores the detector's verdicts, and moves leaderships accordingly (ADR 58).
+//! Stores which brokers and disks the slow-node detector has demoted, and moves leaderships away
+//! from them (ADR 58).
 //!
 //! # Invariant
-//! A demotion takes no replica out of an ISR. The leaders do that, where enough members remain
-//! (guarantee `slow-nodes-demoted`).
+//! A demotion removes no replica from an ISR. The partition leaders do that, if enough ISR members
+//! remain (guarantee `slow-nodes-demoted`).
 
 use std::collections::BTreeSet;
 
 use ottla_types::{BrokerEpoch, BrokerId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::{Event, ReplicaEvent};
 use crate::{BrokerRecord, Demotion, Outcome, Record};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn set_demotions(
         &mut self,
         broker_id: BrokerId,

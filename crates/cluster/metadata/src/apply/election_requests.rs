@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerId, PartitionId, PartitionIndex};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::{Electable, Election, Event};
 use crate::{CommandError, ElectLeaders, ElectionKind, Image, Outcome, PartitionRecord, Record};
@@ -12,7 +12,7 @@ use crate::{CommandError, ElectLeaders, ElectionKind, Image, Outcome, PartitionR
 /// A requested topic name and partition, with the partition id if it exists.
 type RequestedPartition = (String, PartitionIndex, Option<PartitionId>);
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Runs the requested elections. A request for all partitions omits from its results those that
     /// need no election.
     pub(super) fn elect_leaders(
@@ -103,8 +103,9 @@ impl Draft<'_> {
 }
 
 impl Image {
-    /// Returns the partitions in which a preferred election may change something: those without a
-    /// leader and, with `give_back`, those whose preferred replica can take over.
+    /// Returns the partitions in which a preferred leader election may change something: the
+    /// leaderless partitions and, if `give_back` is set, those whose preferred replica can take
+    /// over.
     pub fn due_elections(&self, live: &BTreeSet<BrokerId>, give_back: bool) -> Vec<PartitionId> {
         let electable = electable(self, live);
         let is_due = |record: &PartitionRecord| {

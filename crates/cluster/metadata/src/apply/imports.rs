@@ -2,8 +2,9 @@
 //!
 //! # Invariants
 //! * Only a partition created by the same command gets a stray: an import never replaces records.
-//! * The broker with the stray is the first leader and the whole ISR, in a leader epoch above the
-//!   stray's, so that no empty replica can be elected cleanly before it has copied the records.
+//! * The broker with the stray directory is the first leader and the only ISR member, in a leader
+//!   epoch above the stray log's. So no empty replica can be elected cleanly before it has copied
+//!   the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
@@ -11,7 +12,7 @@ use std::slice;
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use uuid::Uuid;
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::startable;
 use crate::partition::{Event, InheritEvent};
 use crate::{CommandError, ImportTarget, Outcome, PartitionRecord, Record, StraySource};
@@ -34,7 +35,7 @@ enum ImportError {
     NotCreated(PartitionIndex),
 }
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn import_strays(
         &mut self,
         target: &ImportTarget,
@@ -43,7 +44,7 @@ impl Draft<'_> {
     ) -> Outcome {
         // Run a normal creation on a copy of the image, then amend the new partition records.
         let mut scratch = self.image.clone();
-        let mut plain = Draft::new(&mut scratch);
+        let mut plain = MetadataDelta::new(&mut scratch);
         let outcome = match target {
             ImportTarget::Topic(topic) => plain.create_topics(slice::from_ref(topic), live),
             ImportTarget::Partitions(added) if self.is_imported(&added.name, sources) => {
@@ -63,8 +64,8 @@ impl Draft<'_> {
         for record in records {
             self.emit(record);
         }
-        // The logs may come from another cluster, which issued the same producer ids (guarantee
-        // `ids-never-reused`).
+        // Skip producer ids: the imported logs may come from another cluster, whose producer ids
+        // this cluster must not issue again (guarantee `ids-never-reused`).
         if let Some(source) = sources.values().next() {
             self.skip_producer_ids(source.stray_id);
         }

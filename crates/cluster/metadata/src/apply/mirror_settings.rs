@@ -1,19 +1,20 @@
-//! Applies the changes of a source's configs, ACLs, quotas and users.
+//! Applies a mirror source's changes to configs, ACLs, quotas and users in this cluster.
 //!
 //! # Invariant
-//! A setting changes only if it has the value that the mirror gave it, or never had one.
+//! A mirror changes a setting only if the setting still has the value that the mirror gave it, or
+//! has never had a value.
 
 use std::collections::BTreeMap;
 
 use ottla_types::Level;
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::{
     AlterConfigOp, ConfigAlteration, ConfigResource, Mirror, Outcome, QuotaAlteration, Record,
     Setting, SettingValue, Settings,
 };
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn sync_settings(
         &mut self,
         name: &str,
@@ -22,7 +23,9 @@ impl Draft<'_> {
     ) {
         let mut configs = BTreeMap::<ConfigResource, Vec<_>>::new();
         for (key, new) in changes {
-            let (key, old, new) = (key.clone(), copied.get(key), new.as_ref());
+            let old = copied.get(key);
+            let new = new.as_ref();
+            let key = key.clone();
             if new.is_none() {
                 found.remove(&key);
             } else if old.is_none() && (found.contains(&key) || self.has_other_origin(name, &key)) {
@@ -82,8 +85,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns whether the cluster has this ACL, quota or user, or has had it while another mirror's
-    /// source did. Level 2 has no place to note that.
+    /// Returns whether an ACL, quota or user exists in this cluster, or another mirror has copied
+    /// or found it. Always false below feature level 3, which cannot store [`Mirror::found`].
     fn has_other_origin(&self, name: &str, key: &Setting) -> bool {
         let mut others = self
             .image

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerId, PartitionId};
 
-use super::{Draft, Occurrences};
+use super::{MetadataDelta, Occurrences};
 use crate::elections::electable;
 use crate::partition::{Electable, Event, MoveEvent};
 use crate::{CommandError, Outcome, PartitionRecord, Reassignment, Record};
 
 const REASSIGNMENTS_MAX: usize = 10_000;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn reassign(
         &mut self,
         reassignments: &[Reassignment],
@@ -63,7 +63,8 @@ impl Draft<'_> {
         let cx = self.image.context(&request.topic, electable);
         match before.after(Event::Move(MoveEvent::Requested { target, pins }, cx)) {
             Some(state) => self.emit(Record::Partition { id, state }),
-            // A cancellation changes the partition unless it is refused.
+            // A cancellation that is accepted always changes the partition, so this one was
+            // refused.
             None if target.is_none() => {
                 return Err(CommandError::InvalidReplicaAssignment(
                     "the original replicas may lack records: cancelling requires an unclean election"

@@ -2,10 +2,10 @@
 
 use ottla_types::SecretBytes;
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::{Outcome, Record, ScramChange};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn alter_scram(
         &mut self,
         changes: &[(String, ScramChange)],
@@ -31,7 +31,7 @@ mod tests {
     use crate::{CommandError, Image};
 
     #[test]
-    fn a_deleted_initial_user_stays_deleted_and_snapshots_keep_that() {
+    fn a_deleted_initial_scram_user_is_not_recreated_even_after_a_snapshot() {
         let key = SecretBytes(vec![1]);
         let credential = ScramCredential {
             salt: vec![2],
@@ -45,7 +45,7 @@ mod tests {
             .map(|change| ("admin".to_owned(), change.clone()));
         let mut image = Image::default();
         let mut restored = Image::default();
-        let outcome = Draft::new(&mut image).alter_scram(&changes, &key);
+        let outcome = MetadataDelta::new(&mut image).alter_scram(&changes, &key);
         assert_eq!(
             outcome,
             Outcome::AlteredScram(vec![

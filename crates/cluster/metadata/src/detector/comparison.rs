@@ -1,31 +1,34 @@
 //! Decides whether one reading is bad, by comparing it with the same reading of other brokers.
 //!
 //! # Invariant
-//! Nothing is found on absolute figures alone: if all are slow, none is (guarantee
-//! `slow-nodes-demoted`).
+//! No reading is bad by its absolute value alone: if all brokers are slow, none is found slow
+//! (guarantee `slow-nodes-demoted`).
 
 use ottla_mutants::{Mutant, active};
 
 use super::gauge::{Reading, Recent};
 
-/// How many times slower than the others something must be.
+/// How many times slower than on the other brokers a disk or link must be to count as slow.
 pub(super) const FACTOR: u64 = 3;
 
 /// The limits for one kind of reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
-    /// Below this, nothing counts as slow, however fast the others are.
+    /// A latency below this never counts as slow, however fast the other brokers are.
     pub floor_ms: u64,
-    /// A probe that has waited for this long hangs.
+    /// A probe that has not completed after this long counts as hung.
     pub hang_ms: u64,
 }
 
-/// Whether the subject of a reading has its roles.
+/// Whether the broker or disk that a reading belongs to is demoted, which decides how strictly it
+/// is judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// It is slow only if its best recent probes are far behind the others' worst.
+pub enum DemotionState {
+    /// A broker or disk that is not demoted counts as slow only if its fastest recent probes are
+    /// far slower than the other brokers' slowest.
     Trusted,
-    /// It stays slow while its usual probes are far behind the others' usual ones.
+    /// A demoted broker or disk still counts as slow while its median latency is far above the
+    /// other brokers' medians.
     Demoted,
 }
 
@@ -37,19 +40,21 @@ pub enum Finding {
 }
 
 impl Thresholds {
-    /// Compares `own` with the readings of others that are not suspects themselves.
+    /// Compares the reading `own` with the same reading of other brokers that are not suspected
+    /// themselves.
     ///
-    /// It hangs if at least half of the others make progress. It is slow only in comparison with all
-    /// of them, because a busy broker is also slower than an idle one.
-    pub fn judge(self, own: Reading, standing: Standing, others: &[Reading]) -> Option<Finding> {
+    /// `own` counts as hung if at least half of the others make progress. It counts as slow only if
+    /// it is far slower than all the others, because a busy broker is also slower than an idle
+    /// broker.
+    pub fn judge(self, own: Reading, state: DemotionState, others: &[Reading]) -> Option<Finding> {
         let waiting_ms = own.waiting_ms;
         if waiting_ms >= self.hang_ms {
             let progresses = |other: &&Reading| other.typical_ms() <= waiting_ms / FACTOR;
             let is_alone = 2 * others.iter().filter(progresses).count() >= others.len();
-            return (is_alone || standing == Standing::Demoted)
+            return (is_alone || state == DemotionState::Demoted)
                 .then_some(Finding::Hung { waiting_ms });
         }
-        let own_ms = own_ms(own, standing);
+        let own_ms = own_ms(own, state);
         if own_ms < self.floor_ms {
             return None;
         }
@@ -58,9 +63,9 @@ impl Thresholds {
             let Recent {
                 median_ms, high_ms, ..
             } = other.recent?;
-            others_ms = others_ms.max(Some(match standing {
-                Standing::Trusted => high_ms.max(other.waiting_ms),
-                Standing::Demoted => median_ms,
+            others_ms = others_ms.max(Some(match state {
+                DemotionState::Trusted => high_ms.max(other.waiting_ms),
+                DemotionState::Demoted => median_ms,
             }));
         }
         let others_ms = others_ms.filter(|others_ms| {
@@ -70,15 +75,16 @@ impl Thresholds {
     }
 
     /// Returns false if no comparison could find anything wrong with `own`.
-    pub(super) fn is_exceeded(self, own: Reading, standing: Standing) -> bool {
-        own.waiting_ms >= self.hang_ms || own_ms(own, standing) >= self.floor_ms
+    pub(super) fn is_exceeded(self, own: Reading, state: DemotionState) -> bool {
+        own.waiting_ms >= self.hang_ms || own_ms(own, state) >= self.floor_ms
     }
 }
 
-/// Leaves out the present probe: on a busy machine, one late probe would restart the healthy period.
-fn own_ms(own: Reading, standing: Standing) -> u64 {
-    own.recent.map_or(0, |recent| match standing {
-        Standing::Trusted => recent.least_ms,
-        Standing::Demoted => recent.median_ms,
+/// Returns the latency by which a reading is judged. The probe in progress is left out: on a busy
+/// machine, one late probe would otherwise restart the healthy period.
+fn own_ms(own: Reading, state: DemotionState) -> u64 {
+    own.recent.map_or(0, |recent| match state {
+        DemotionState::Trusted => recent.least_ms,
+        DemotionState::Demoted => recent.median_ms,
     })
 }

@@ -1,4 +1,4 @@
-//! The assignment of a partition, and the one state of each of its replicas.
+//! The assignment of a partition, and the state of each of its replicas.
 
 use std::fmt;
 
@@ -8,24 +8,24 @@ use crate::{DiskFault, MissedOutage};
 
 /// What the controller knows about the records in a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum ReplicaState {
     /// In the ISR.
     InSync,
-    /// In the ELR: it left the ISR, and nothing has been committed since (KIP-966).
+    /// In the ELR: the replica left the ISR, and nothing has been committed since (KIP-966).
     Eligible,
-    /// It may lack committed records.
+    /// The replica may lack committed records.
     Behind,
-    /// It has lost its log or durable records, and has not been in the ISR since (guarantee
-    /// `safe-rolling-restart`).
+    /// The replica has lost its log or durable records, and has not been in the ISR since
+    /// (guarantee `safe-rolling-restart`).
     Rereplicating,
 }
 
-impl Standing {
+impl ReplicaState {
     /// Returns whether the replica has all committed records, so that its election is clean.
     pub(super) fn is_complete(self) -> bool {
         match self {
-            Standing::InSync | Standing::Eligible => true,
-            Standing::Behind | Standing::Rereplicating => false,
+            ReplicaState::InSync | ReplicaState::Eligible => true,
+            ReplicaState::Behind | ReplicaState::Rereplicating => false,
         }
     }
 }
@@ -34,9 +34,9 @@ impl Standing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Replica {
     pub(super) broker_id: BrokerId,
-    pub(super) standing: Standing,
-    /// Whether it is in the last known ELR. That can be so in any standing, because a complete log
-    /// may come back after all replicas have become candidates.
+    pub(super) state: ReplicaState,
+    /// Whether the replica is in the last known ELR. This is independent of `state`, because a
+    /// complete log may come back after all replicas have become candidates.
     pub(super) is_last_known: bool,
     pub(super) disk_fault: Option<Box<DiskFault>>,
     pub(super) missed_outage: Option<Box<MissedOutage>>,
@@ -47,7 +47,7 @@ impl Replica {
     fn new(broker_id: BrokerId) -> Replica {
         Replica {
             broker_id,
-            standing: Standing::Behind,
+            state: ReplicaState::Behind,
             is_last_known: false,
             disk_fault: None,
             missed_outage: None,
@@ -59,15 +59,15 @@ impl Replica {
     }
 
     /// Takes the replica out of the ISR or ELR.
-    pub(super) fn demote(&mut self) {
-        if self.standing.is_complete() {
-            self.standing = Standing::Behind;
+    pub(super) fn mark_behind(&mut self) {
+        if self.state.is_complete() {
+            self.state = ReplicaState::Behind;
         }
     }
 
     pub(super) fn end_rereplication(&mut self) {
-        if self.standing == Standing::Rereplicating {
-            self.standing = Standing::Behind;
+        if self.state == ReplicaState::Rereplicating {
+            self.state = ReplicaState::Behind;
         }
     }
 }
@@ -76,7 +76,8 @@ impl Replica {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Replicas {
     assigned: Vec<BrokerId>,
-    /// Ordered by broker id and without new replicas, so that equal states compare equal.
+    /// The replicas whose state differs from `Replica::new`, ordered by broker id, so that equal
+    /// states compare equal.
     states: Vec<Replica>,
 }
 
@@ -86,7 +87,7 @@ impl Replicas {
         &self.assigned
     }
 
-    /// Replaces the assignment. The caller has reset the standing of the replicas that it drops.
+    /// Replaces the assignment. The caller must have reset the state of the dropped replicas.
     pub(super) fn assign(&mut self, brokers: Vec<BrokerId>) {
         self.assigned = brokers;
     }
@@ -103,7 +104,8 @@ impl Replicas {
         self.states.iter()
     }
 
-    /// `is_member` must be false for a new replica.
+    /// Returns the replicas for which `is_member` is true. It must be false for `Replica::new`,
+    /// because replicas in that state are not stored.
     #[inline]
     pub(super) fn members(&self, is_member: fn(&Replica) -> bool) -> Members<'_> {
         Members {
@@ -137,8 +139,8 @@ impl Replicas {
         });
     }
 
-    pub(super) fn set_standing(&mut self, broker_id: BrokerId, standing: Standing) {
-        self.update(broker_id, |replica| replica.standing = standing);
+    pub(super) fn set_state(&mut self, broker_id: BrokerId, state: ReplicaState) {
+        self.update(broker_id, |replica| replica.state = state);
     }
 
     pub(super) fn set_disk_fault(&mut self, broker_id: BrokerId, fault: Option<DiskFault>) {

@@ -115,7 +115,7 @@ impl Model {
     }
 
     /// Discards the modelled log of a damaged replica once it has left the ISR and ELR.
-    fn cut(&mut self, world: &World, damaged: BrokerId, id: PartitionId) {
+    fn truncate(&mut self, world: &World, damaged: BrokerId, id: PartitionId) {
         let record = world.record(id);
         let counts = record.isr().contains(&damaged) || record.elr().contains(&damaged);
         if record.leader().is_some() && !counts {
@@ -208,7 +208,7 @@ pub(super) fn run(steps: &[Step]) -> World {
                 Command::RegisterBroker(Registration { broker_id, .. }),
                 Outcome::Registered { .. },
             ) if lost => Some(*broker_id),
-            // In flush mode `page`, a failed directory may lose acknowledged records.
+            // Without fsync, a failed directory may lose acknowledged records.
             (Command::FailDirectories { broker_id, .. }, Outcome::Done)
                 if before
                     .image()
@@ -228,7 +228,7 @@ pub(super) fn run(steps: &[Step]) -> World {
             ..
         } = &command
         {
-            model.cut(&world, *broker_id, partitions[0]);
+            model.truncate(&world, *broker_id, partitions[0]);
         }
     }
     world
@@ -257,7 +257,7 @@ proptest! {
 }
 
 #[test]
-fn ten_thousand_partitions_change_hands_in_one_command() {
+fn fencing_moves_the_leaders_of_ten_thousand_partitions_in_one_command() {
     let mut world = World::with_brokers(3);
     let topics: Vec<_> = (0..10u128)
         .map(|number| CreateTopic {

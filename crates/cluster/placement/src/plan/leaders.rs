@@ -6,26 +6,29 @@ use std::collections::VecDeque;
 use super::{
     Reason,
     layout::{Layout, scatter},
-    load_balancing::{level, narrows},
+    load_balancing::{balance, narrows},
 };
 
-/// A difference in bytes per second up to this is never worth a change of leaders.
+/// A difference in write load up to this many bytes per second never causes a leader change.
 const RATE_TOLERANCE_MIN: u64 = 1 << 20;
-/// Rates vary more than sizes, so their tolerance is this many times as large.
+/// The tolerance for write rates is this many times the tolerance for sizes, because rates vary
+/// more.
 const RATE_TOLERANCE_FACTOR: u64 = 3;
-/// An exchange of leaders must shift at least this fraction of the tolerance.
+/// Two leaders are exchanged only if that shifts at least 1/20 of the tolerated difference in write
+/// load.
 const RATE_STEP_FRACTION: u64 = 20;
 
 struct Leaders<'a, 'b> {
     layout: &'a mut Layout<'b>,
     counts: Vec<u64>,
     rates: Vec<u64>,
-    /// For each leader and follower, the free partitions that have or had them in these roles.
+    /// Indexed by leader and then follower: the movable partitions whose leadership could pass from
+    /// that leader to that follower. Outdated entries are skipped when they are read.
     offers: Vec<Vec<Vec<usize>>>,
 }
 
 impl Layout<'_> {
-    pub(super) fn level_leaders(&mut self) {
+    pub(super) fn balance_leaders(&mut self) {
         let size = self.nodes.len();
         let mut leaders = Leaders {
             counts: vec![0; size],
@@ -41,24 +44,24 @@ impl Layout<'_> {
             .iter_mut()
             .flatten()
             .for_each(|offers| scatter(offers));
-        while leaders.level_counts() || leaders.level_rates() {}
+        while leaders.balance_counts() || leaders.balance_rates() {}
     }
 }
 
 impl Leaders<'_, '_> {
-    fn level_counts(&mut self) -> bool {
+    fn balance_counts(&mut self) -> bool {
         let (peers, tolerance) = self.layout.peers(|node| self.counts[node]);
         let count = |this: &Self, node: usize| this.counts[node];
         let tolerance = tolerance.max(1);
         let direct = |this: &mut Self, from, to| this.pass_on(&[to, from]);
         let chained =
             |this: &mut Self, from, to| this.path(from, to).is_some_and(|path| this.pass_on(&path));
-        level(self, peers.clone(), tolerance, count, direct)
-            || level(self, peers, tolerance, count, chained)
+        balance(self, peers.clone(), tolerance, count, direct)
+            || balance(self, peers, tolerance, count, chained)
     }
 
     /// Returns the shortest chain of brokers that can each take a leadership from the next, from
-    /// `to` back to `from`. It levels brokers that share no partition.
+    /// `to` back to `from`. Such a chain balances leaders between brokers that share no partition.
     fn path(&mut self, from: usize, to: usize) -> Option<Vec<usize>> {
         let mut previous = vec![None; self.counts.len()];
         let mut queue = VecDeque::from([from]);
@@ -93,8 +96,9 @@ impl Leaders<'_, '_> {
         offers.last().copied()
     }
 
-    /// Exchanges a busy leadership for a quiet one, which keeps the counts.
-    fn level_rates(&mut self) -> bool {
+    /// Balances write load by swapping the leaderships of a busy and a quiet partition, which keeps
+    /// the leader counts unchanged.
+    fn balance_rates(&mut self) -> bool {
         let (peers, tolerance) = self.layout.peers(|node| self.rates[node]);
         let tolerance = (tolerance * RATE_TOLERANCE_FACTOR).max(RATE_TOLERANCE_MIN);
         let exchange = |this: &mut Self, from: usize, to: usize| {
@@ -119,7 +123,7 @@ impl Leaders<'_, '_> {
             }
             pair.is_some()
         };
-        level(
+        balance(
             self,
             peers,
             tolerance,

@@ -7,9 +7,11 @@ use super::{
     layout::{Layout, scatter},
 };
 
-/// A required move may fill a disk this far, whatever the configured limit.
+/// A required move may fill a disk to this percentage, even above
+/// `ottla.balancer.disk.percent.max`.
 const REQUIRED_PERCENT_MAX: u64 = 95;
-/// An optional move leaves this much below the limit, so that growth does not drive it back.
+/// An optional move leaves the target disk this many percentage points below the limit, so that
+/// normal growth does not move the replica away again.
 const HEADROOM_PERCENT: u64 = 5;
 
 impl Layout<'_> {
@@ -21,7 +23,7 @@ impl Layout<'_> {
                 && self.need(*partition).is_some()
         });
         scatter(&mut needy);
-        // The small ones come last, and even out what the large ones leave.
+        // Place the largest partitions first, so that the small partitions can even out the rest.
         needy.sort_by_key(|partition| Reverse(self.partitions[*partition].bytes));
         let blocked = |partition| Some((partition, self.satisfy(partition).err()?));
         needy.into_iter().filter_map(blocked).collect()
@@ -59,8 +61,8 @@ impl Layout<'_> {
         let candidates = self.candidates(partition);
         candidates.clone().next().ok_or(Obstacle::NoBroker)?;
         let percent = limit.max(REQUIRED_PERCENT_MAX);
-        let roomy = candidates.filter(|node| self.nodes[*node].has_space(bytes, percent));
-        let best = roomy.min_by_key(|&node| {
+        let with_space = candidates.filter(|node| self.nodes[*node].has_space(bytes, percent));
+        let best = with_space.min_by_key(|&node| {
             let is_tight = !self.nodes[node].has_space(bytes, limit);
             let crowd = self.in_rack_of(partition, node);
             (crowd, is_tight, self.load_for(partition, node))
@@ -74,7 +76,8 @@ impl Layout<'_> {
         self.nodes[node].has_space(self.partitions[partition].bytes, percent)
     }
 
-    /// Moves replicas to racks that have at least two fewer. Returns whether any moved.
+    /// Moves each replica that shares a rack to a rack with at least two fewer replicas of its
+    /// partition. Returns whether any replica moved.
     pub(super) fn spread_over_racks(&mut self) -> bool {
         let mut moved = false;
         for at in 0..self.crowded.len() {

@@ -26,7 +26,8 @@ fn gate(protocol: SecurityProtocol, connections_max: usize) -> Gate {
     Gate::new(Arc::new(security.unwrap()), None, connections_max)
 }
 
-/// Sends `bytes`, and an end of stream if `close` is set. Returns both ends if the gate admits them.
+/// Sends `bytes`, and an end of stream if `close` is set. Returns both ends if the gate admits
+/// them.
 async fn attempt(gate: &Gate, bytes: &[u8], close: bool) -> Option<(Connection, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap())
@@ -89,7 +90,7 @@ async fn established_connections_are_limited() {
 }
 
 #[test]
-fn a_flood_evicts_only_its_own_handshakes() {
+fn a_flood_of_handshakes_evicts_only_those_from_the_same_address() {
     let mut pending = Pending::default();
     let mut node = pending.register([10, 0, 0, 1].into());
     let mut flood: Vec<_> = (0..PENDING_MAX)

@@ -1,4 +1,4 @@
-//! Tests of what voter 1 of three concludes from its links.
+//! Tests of what voter 1 of three concludes from the pings between the voters.
 
 use ottla_metadata::detector::{Recent, Thresholds};
 
@@ -6,7 +6,8 @@ use super::*;
 
 const ME: BrokerId = BrokerId(1);
 
-/// Returns the links after twelve seconds in which pings to 2 and 3 took these times, or failed.
+/// Returns voter 1's links after twelve seconds in which pings to voters 2 and 3 took these times,
+/// or failed.
 fn pinged(round_trips_ms: [Option<u64>; 2]) -> (Links, Instant) {
     let start = Instant::now();
     let mut links = Links::new(ME, start);
@@ -37,7 +38,8 @@ fn steady(ms: u64) -> Reading {
     Reading { recent, waiting_ms }
 }
 
-/// Lets 2 and 3 report these links to 1 and to each other, and these disks.
+/// Lets voters 2 and 3 report these readings of their links (to voter 1 and to each other) and
+/// disks.
 fn report(links: &mut Links, to_me: Reading, between: Reading, disks: [u64; 2], now: Instant) {
     for (voter, other, disk) in [(2, 3, disks[0]), (3, 2, disks[1])] {
         let report = VoterReport {
@@ -49,7 +51,7 @@ fn report(links: &mut Links, to_me: Reading, between: Reading, disks: [u64; 2], 
     }
 }
 
-fn handicapped(links: &Links, now: Instant) -> Vec<i32> {
+fn penalized(links: &Links, now: Instant) -> Vec<i32> {
     let thresholds = |floor_ms| Thresholds {
         floor_ms,
         hang_ms: 2_000,
@@ -59,8 +61,8 @@ fn handicapped(links: &Links, now: Instant) -> Vec<i32> {
         links: thresholds(100),
         confirmation: Duration::ZERO,
     };
-    let is_handicapped = |id: &i32| links.handicap(BrokerId(*id), Some(settings), now).is_some();
-    (1..=3).filter(is_handicapped).collect()
+    let has_penalty = |id: &i32| links.penalty(BrokerId(*id), Some(settings), now).is_some();
+    (1..=3).filter(has_penalty).collect()
 }
 
 #[test]
@@ -77,7 +79,7 @@ fn timeouts_grow_only_if_the_majority_is_slow() {
 }
 
 #[test]
-fn a_fast_voter_that_falls_silent_no_longer_sets_the_timeouts() {
+fn a_fast_voter_that_falls_silent_no_longer_keeps_the_timeouts_short() {
     let (mut links, now) = pinged([Some(1), Some(600)]);
     links.on_ping(BrokerId(2), now);
     let later = now + Duration::from_secs(1);
@@ -85,45 +87,48 @@ fn a_fast_voter_that_falls_silent_no_longer_sets_the_timeouts() {
 }
 
 #[test]
-fn a_voter_that_the_others_cannot_reach_is_handicapped_until_their_reports_expire() {
+fn a_voter_that_the_others_cannot_reach_has_a_penalty_until_their_reports_expire() {
     let (mut links, now) = pinged([Some(1), Some(1)]);
-    let cut = Reading {
+    let down = Reading {
         waiting_ms: 1_500,
         ..steady(1)
     };
-    report(&mut links, cut, steady(1), [1, 1], now);
-    assert_eq!(handicapped(&links, now), [1]);
+    report(&mut links, down, steady(1), [1, 1], now);
+    assert_eq!(penalized(&links, now), [1]);
     assert_eq!(links.report_of(BrokerId(2), now + REPORT_AGE_MAX), None);
-    assert_eq!(handicapped(&links, now + REPORT_AGE_MAX), [0; 0]);
-    report(&mut links, steady(1), cut, [1, 1], now);
-    assert_eq!(handicapped(&links, now), [0; 0]);
+    assert_eq!(penalized(&links, now + REPORT_AGE_MAX), [0; 0]);
+    report(&mut links, steady(1), down, [1, 1], now);
+    assert_eq!(penalized(&links, now), [0; 0]);
     assert_eq!([1, 2].map(|id| links.reach(BrokerId(id), now)), [3, 2]);
 }
 
 #[test]
-fn a_leader_is_outreached_only_if_another_voter_has_the_link_that_it_lacks() {
+fn a_leader_with_a_dead_link_yields_only_to_a_voter_that_reaches_more_voters() {
     let (mut links, now) = pinged([Some(1), None]);
-    for (waiting_ms, is_outreached) in [(0, true), (5_000, false)] {
+    for (waiting_ms, has_better_connected_voter) in [(0, true), (5_000, false)] {
         let to_third = Reading {
             waiting_ms,
             ..steady(1)
         };
         report(&mut links, steady(1), to_third, [1, 1], now);
         links.on_failure(BrokerId(3));
-        assert_eq!(links.is_outreached(now), is_outreached);
+        assert_eq!(
+            links.has_better_connected_voter(now),
+            has_better_connected_voter
+        );
     }
 }
 
 #[test]
-fn slowness_is_a_handicap_only_beside_faster_voters() {
+fn a_slow_voter_has_a_penalty_only_if_the_other_voters_are_faster() {
     let (mut links, now) = pinged([Some(600), Some(600)]);
     report(&mut links, steady(600), steady(1), [1, 1], now);
-    assert_eq!(handicapped(&links, now), [1]);
+    assert_eq!(penalized(&links, now), [1]);
     report(&mut links, steady(600), steady(600), [1, 1], now);
-    assert_eq!(handicapped(&links, now), [0; 0]);
+    assert_eq!(penalized(&links, now), [0; 0]);
 
     links.on_disk_probe(now - Duration::from_secs(3));
-    assert_eq!(handicapped(&links, now), [1]);
+    assert_eq!(penalized(&links, now), [1]);
     report(&mut links, steady(600), steady(600), [2_500, 2_500], now);
-    assert_eq!(handicapped(&links, now), [0; 0]);
+    assert_eq!(penalized(&links, now), [0; 0]);
 }

@@ -1,9 +1,10 @@
-//! Shares the connections of an HTTP port between tenants, and ends those that stop reading.
+//! Shares the connections of an HTTP port between tenants, and closes connections whose client
+//! stops reading.
 //!
 //! A new connection is always accepted, so that a health check gets through (guarantee
-//! `bounded-resources`). At the limit it replaces the least recently active one of the tenant that
-//! has the most. Connections with a login are replaced only while they hold more than three
-//! quarters, and the others only otherwise.
+//! `bounded-resources`). At the limit, it evicts the least recently active connection of the tenant
+//! that has the most. The evicted connection is a logged-in one only if those hold more than three
+//! quarters of the limit.
 
 use std::{
     cmp::Reverse,
@@ -23,9 +24,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The time for which a client may read nothing of a response.
+/// A connection is closed if its client reads nothing of a response for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time that a client has to read a page while others wait for its memory.
+/// The time that a client has to read a metrics page while other tenants wait for that page's
+/// memory.
 const RECLAIM_DELAY: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -74,10 +76,8 @@ impl Connections {
             .count();
         let takes_login = logins > ledger.share_max();
         let victim = open.iter().min_by_key(|connection| {
-            let (held, last) = (
-                ledger.held(connection.tenant()),
-                connection.activity.lock().last,
-            );
+            let held = ledger.held(connection.tenant());
+            let last = connection.activity.lock().last;
             (connection.has_login() != takes_login, Reverse(held), last)
         });
         if let Some(victim) = victim {
@@ -113,11 +113,17 @@ pub(crate) struct Connection {
 }
 
 struct Activity {
-    /// The last request or write.
+    /// The time of the last request or successful write.
     last: Instant,
     blocked_since: Option<Instant>,
-    /// The memory of the last response, and when that was ready.
-    page: Option<(Budget, Weak<Lease>, Instant)>,
+    page: Option<HeldPage>,
+}
+
+/// The memory that a connection's last metrics page holds until the client has read the page.
+struct HeldPage {
+    budget: Budget,
+    lease: Weak<Lease>,
+    ready_at: Instant,
 }
 
 impl Connection {
@@ -135,7 +141,11 @@ impl Connection {
 
     /// Lets `budget` take a response's memory back by closing this connection.
     pub(crate) fn hold(&self, budget: Budget, lease: &Arc<Lease>) {
-        self.activity.lock().page = Some((budget, Arc::downgrade(lease), Instant::now()));
+        self.activity.lock().page = Some(HeldPage {
+            budget,
+            lease: Arc::downgrade(lease),
+            ready_at: Instant::now(),
+        });
     }
 
     /// Waits until the connection must be closed.
@@ -152,9 +162,10 @@ impl Connection {
 
     fn is_too_slow(&self, now: Instant) -> bool {
         let activity = self.activity.lock();
-        let is_reclaimed = |(budget, lease, ready): &(Budget, Weak<Lease>, Instant)| {
-            let lease = lease.upgrade().filter(|_| *ready + RECLAIM_DELAY <= now);
-            lease.is_some_and(|lease| budget.is_reclaiming(lease.tenant()))
+        let is_reclaimed = |page: &HeldPage| {
+            let is_overdue = page.ready_at + RECLAIM_DELAY <= now;
+            let lease = page.lease.upgrade().filter(|_| is_overdue);
+            lease.is_some_and(|lease| page.budget.is_reclaiming(lease.tenant()))
         };
         activity
             .blocked_since
@@ -208,7 +219,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         self.record(|stream| stream.poll_write_vectored(cx, bufs))
     }
 
-    /// Otherwise hyper copies a page into a buffer of its own, which no budget counts.
+    /// Always true: without vectored writes, hyper copies a response into its own buffer, which no
+    /// memory budget counts.
     fn is_write_vectored(&self) -> bool {
         true
     }
@@ -268,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unread_page_is_taken_back_when_another_tenant_waits() {
+    fn a_connection_with_an_unread_page_is_closed_when_another_tenant_waits_for_memory() {
         let connection = open(&Connections::new("http_connections", 1), 0, None);
         let budget = Budget::new("pages", 100);
         let other = Tenant::named("other");

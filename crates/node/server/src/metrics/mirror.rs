@@ -1,4 +1,4 @@
-//! Metrics of mirrors. Only the broker that runs their rounds has them.
+//! Metrics of mirrors. Only the broker that coordinates the mirrors exports them.
 
 use std::fmt;
 
@@ -19,7 +19,8 @@ pub(crate) struct MirrorMetrics {
 }
 
 impl MirrorMetrics {
-    /// A mirror that has not finished a round has an unknown lag and one problem.
+    /// Reads the metrics of all mirrors. A mirror without a status yet has an unknown lag and one
+    /// problem.
     pub(crate) fn of(mirrors: Option<&Mirrors>, broker: Option<&BrokerHandle>) -> Vec<Self> {
         let Some((mirrors, broker)) = mirrors.filter(|mirrors| mirrors.runs_rounds()).zip(broker)
         else {
@@ -60,7 +61,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, all: &[MirrorMetrics]) -> 
     gauge_family(
         encoder,
         "ottla_mirror_lag_seconds",
-        "Age of the cut to which a forced promotion would return; infinite if unknown.",
+        "Age of the consistent cut to which a forced promotion would return; infinite if unknown.",
         open().map(|mirror| (mirror.labels(), or_infinite(mirror.lag_ms) / 1000.0)),
     )?;
     gauge_family(

@@ -16,7 +16,8 @@ use ottla_tasks::{Task, next_tick};
 use super::Node;
 
 const SAVE_INTERVAL: Duration = Duration::from_millis(250);
-/// Longer pauses keep a flood of events below this rate.
+/// The maximum rate at which the event history is written. During a flood of events, the pauses
+/// between saves grow.
 const WRITE_BYTES_PER_MS: u64 = 512;
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a stalled disk may delay the shutdown.
@@ -62,7 +63,7 @@ async fn save_until(mut file: EventFile, stop: &CancellationToken) {
             error!("saving the history of events panicked, so it stays in memory");
             return;
         };
-        if let (Err(error), false) = (&saved, has_failed) {
+        if !has_failed && let Err(error) = &saved {
             warn!(%error, "cannot save the history of events, which stays in memory");
         }
         if is_last {

@@ -13,13 +13,14 @@ use ottla_metadata::{
 };
 use ottla_types::PartitionId;
 
-/// The interval between samples is this, plus a millisecond for each replica.
+/// The minimum interval between samples of the disk usage. One millisecond is added for each
+/// replica.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A write rate is averaged over about this long, so that a burst moves no leader.
 const RATE_PERIOD_MS: u64 = 600_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Free space counts as changed when it crosses one of this many steps of the total.
+/// A change of free space is reported once it reaches 1/200 of the disk size.
 const SPACE_STEPS: u64 = 200;
 
 /// The size and the write rate of each replica that is not empty.
@@ -45,7 +46,7 @@ pub(super) async fn run(broker: BrokerHandle, config: Arc<ServerConfig>) {
         let own = image.broker(broker.broker_id());
         let own = own.filter(|record| Some(record.epoch) == broker.broker_epoch());
         let mut is_done = match own {
-            Some(own) => declare_cordon(&broker, &config, &image, own).await,
+            Some(own) => update_cordon_flag(&broker, &config, &image, own).await,
             None => true,
         };
         let serving = own.filter(|own| own.in_service());
@@ -86,8 +87,9 @@ pub(super) async fn run(broker: BrokerHandle, config: Arc<ServerConfig>) {
     }
 }
 
-/// Returns false if the flag is out of date and could not be changed.
-async fn declare_cordon(
+/// Sets the broker's `Cordoned` flag if all its working log directories are cordoned, and clears it
+/// otherwise. Returns false if the flag is out of date and could not be changed.
+async fn update_cordon_flag(
     broker: &BrokerHandle,
     config: &ServerConfig,
     image: &Image,
@@ -121,7 +123,8 @@ fn advance(
     let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
     let sample = |(id, bytes): (PartitionId, u64)| {
         let (earlier, rate) = before.get(&id).copied().unwrap_or((bytes, 0));
-        // A deletion hides what was appended meanwhile.
+        // Keep the previous rate if the log has shrunk, because the deletion hides how much was
+        // appended.
         let rate = bytes.checked_sub(earlier).map_or(rate, |growth| {
             (rate * RATE_PERIOD_MS + growth * 1_000) / RATE_PERIOD_MS.saturating_add(elapsed_ms)
         });
@@ -134,7 +137,7 @@ fn advance(
 struct FileSystem {
     total_bytes: u64,
     usable_bytes: u64,
-    /// Whether one of its log directories accepts new replicas.
+    /// Whether any log directory on this file system accepts new replicas.
     is_open: bool,
 }
 
@@ -144,8 +147,9 @@ fn file_systems(dirs: &[LogDirInfo], devices: &[Option<u64>]) -> Vec<FileSystem>
     for (number, dir) in dirs.iter().enumerate().filter(|(_, dir)| !dir.failed) {
         let device = devices.get(number).copied().flatten();
         let entry = found.entry(device.ok_or(number)).or_default();
-        if let Some(space) = dir.total_bytes.zip(dir.usable_bytes) {
-            (entry.total_bytes, entry.usable_bytes) = space;
+        if let Some((total_bytes, usable_bytes)) = dir.total_bytes.zip(dir.usable_bytes) {
+            entry.total_bytes = total_bytes;
+            entry.usable_bytes = usable_bytes;
         }
         entry.is_open |= !(dir.cordoned || dir.is_degraded());
     }
@@ -161,7 +165,8 @@ fn usage(
     let disks = file_systems(dirs, devices);
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for (id, &(bytes, rate)) in samples {
-        // Rounded, so that the reports end soon after the writes.
+        // Round the rate down to 16 KiB/s, so that the reports stop changing soon after the writes
+        // stop.
         let replica = (id.partition, bytes, rate & !0x3fff);
         topics.entry(id.topic_id).or_default().push(replica);
     }
@@ -203,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_system_counts_once_and_is_open_if_one_of_its_directories_is() {
+    fn a_shared_file_system_counts_once_and_accepts_replicas_if_any_directory_does() {
         let dir = |failed, cordoned, stalled| LogDirInfo {
             failed,
             cordoned,
@@ -229,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_follows_growth_and_ignores_retention() {
+    fn the_write_rate_follows_log_growth_and_ignores_deletions() {
         let id = PartitionId {
             topic_id: "AAAAAAAAAAAAAAAAAAAACQ".parse().unwrap(),
             partition: PartitionIndex(0),
