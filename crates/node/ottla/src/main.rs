@@ -4,6 +4,7 @@
 mod arguments;
 mod backup;
 mod commands;
+mod help;
 mod loggers;
 mod logging;
 mod mirror;
@@ -25,7 +26,7 @@ fn main() -> ExitCode {
     if let Some(code) = ottla_cli::run_script(storage::run) {
         return code;
     }
-    let matches = Arguments::command().get_matches();
+    let matches = help::with_grouped_commands(Arguments::command()).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     commands::run(arguments, &matches)
 }
