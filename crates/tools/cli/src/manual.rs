@@ -1,8 +1,11 @@
 //! Generates `docs/reference/cli.md` from the `--help` output.
 
-use clap::{CommandFactory as _, Parser};
+use clap::{Args as _, CommandFactory as _, Parser};
 
-use crate::{arguments::EXIT_CODES, run::Command};
+use crate::{
+    arguments::{Common, EXIT_CODES},
+    run::Command,
+};
 
 const HEAD: &str = "\
 <!-- Generated from the --help output: `OTTLA_WRITE_DOCS=1 cargo test -p ottla-cli manual`. -->
@@ -16,13 +19,24 @@ of which the TLS and SASL settings, `bootstrap.servers`, `client.id`, `schema.re
 `-b` or `OTTLA_BOOTSTRAP`. Results are printed as tables, or as JSON with `-o json`; messages go \
 to standard error.
 
-A command that destroys something asks first at a terminal, unless it has `--yes` (`-y`). Without a \
-terminal it never reads an answer. It then needs `--yes` if records or committed offsets would be lost \
-for good: `topic purge`, `topic delete-records`, `group delete`, `group delete-offsets`, \
-`mirror promote --force`, `mirror delete` before a promotion, and \
-`topic delete` of an internal topic or on Apache Kafka, which cannot undelete. So does \
-`topic alter -r` below a `min.insync.replicas` that is set. `--unclean` and \
-`--permanent` count as `--yes` there. A command that is a dry run without `--execute` never asks.
+At a terminal, a destructive command asks for confirmation, unless you pass `--yes` (`-y`). Without \
+a terminal it never asks. It then goes ahead, except that these commands fail without `--yes`:
+
+- `topic purge`, `topic delete-records`, `group delete` and `group delete-offsets`;
+- `mirror promote --force`, and `mirror delete` before a promotion;
+- `topic delete` of an internal topic, or on Apache Kafka, which cannot undelete a topic;
+- `topic alter -r` to a replication factor below a configured `min.insync.replicas`.
+
+Without a terminal, `--unclean` and `--permanent` count as `--yes`. A command that only does a dry \
+run unless you pass `--execute` never asks.
+
+";
+
+const CONNECTION_HEAD: &str = "
+## Connection options
+
+All commands take these options, except `chaos`, `dump-log` and `healthcheck`. The sections below do \
+not repeat them. `consume` has other values for `--output`.
 
 ";
 
@@ -35,7 +49,8 @@ struct Page {
 
 /// Returns the contents of `docs/reference/cli.md`.
 fn manual() -> String {
-    let mut page = format!("{HEAD}{EXIT_CODES}\n");
+    let mut page = format!("{HEAD}{EXIT_CODES}\n{CONNECTION_HEAD}");
+    push_help(&mut page, connection_options());
     let mut root = Page::command().term_width(96);
     root.build();
     for command in root.get_subcommands_mut() {
@@ -44,26 +59,35 @@ fn manual() -> String {
     page
 }
 
+/// Returns a command whose help consists of only the options that most commands share.
+fn connection_options() -> clap::Command {
+    Common::augment_args(clap::Command::new("ottla"))
+        .disable_help_flag(true)
+        .help_template("Connection:\n{options}")
+}
+
+/// Appends a section for `command`, and one for each of its subcommands.
 fn describe(page: &mut String, command: &mut clap::Command, depth: usize) {
-    let name = command.get_bin_name().unwrap_or_default().to_owned();
-    let is_leaf = command
-        .get_subcommands()
-        .all(|sub| sub.get_name() == "help");
+    let name = command.get_bin_name().unwrap_or_default();
     page.push_str(&format!("\n{} {name}\n\n", "#".repeat(depth)));
-    // The page also has the options that `-h` leaves out.
-    let mut whole = command
-        .clone()
-        .mut_args(|option| option.hide_short_help(false));
-    let text = whole.render_help().to_string();
-    page.push_str("```text\n");
-    for line in text.trim_end().lines() {
-        page.push_str(line.trim_end());
-        page.push('\n');
-    }
-    page.push_str("```\n");
-    if is_leaf {
-        return;
-    }
+
+    let shared = connection_options();
+    let is_shared = |option: &clap::Arg| {
+        shared.get_arguments().any(|other| {
+            other.get_id() == option.get_id()
+                && other.get_help_heading() == option.get_help_heading()
+        })
+    };
+    let connects = command
+        .get_arguments()
+        .any(|option| option.get_id() == "bootstrap_server");
+    // Show even the options that `-h` hides, but not those that the top of the page lists.
+    let shown = command.clone().mut_args(|option| {
+        let is_listed_at_top = connects && is_shared(&option);
+        option.hide_short_help(is_listed_at_top)
+    });
+    push_help(page, shown);
+
     for sub in command.get_subcommands_mut() {
         if sub.get_name() != "help" {
             describe(page, sub, depth + 1);
@@ -71,12 +95,22 @@ fn describe(page: &mut String, command: &mut clap::Command, depth: usize) {
     }
 }
 
+/// Appends the `-h` output of `command` as a code block.
+fn push_help(page: &mut String, mut command: clap::Command) {
+    page.push_str("```text\n");
+    for line in command.render_help().to_string().trim_end().lines() {
+        page.push_str(line.trim_end());
+        page.push('\n');
+    }
+    page.push_str("```\n");
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn the_argument_definitions_pass_claps_checks() {
         Page::command().debug_assert();
     }
 
@@ -94,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_in_docs_is_up_to_date() {
+    fn the_committed_cli_reference_matches_the_help() {
         let path = concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../../../docs/reference/cli.md"
