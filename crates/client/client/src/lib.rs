@@ -54,7 +54,7 @@ pub use cluster::TopicError;
 pub use config::{ClientConfig, LocalBroker};
 pub use consumer::{
     Assignor, Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, OffsetReset, Polled,
-    RebalanceEvent,
+    RebalanceEvent, decode_assignment,
 };
 pub use error::RequestError;
 pub use group::{CommittedOffset, GroupError, GroupOffsets};

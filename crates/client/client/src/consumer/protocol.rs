@@ -93,8 +93,12 @@ pub(super) fn encode_assignment(partitions: &[TopicPartition]) -> Result<Bytes, 
     encode(&message, ASSIGNMENT_VERSION)
 }
 
-/// Decodes a member's assignment. Empty input is an empty assignment.
-pub(crate) fn decode_assignment(bytes: Bytes) -> Result<Vec<TopicPartition>, ClientCodecError> {
+/// Decodes a member's assignment in the classic consumer protocol, as SyncGroup carries it. Empty
+/// input is an empty assignment.
+///
+/// # Errors
+/// Fails if `bytes` is not a valid `ConsumerProtocolAssignment`.
+pub fn decode_assignment(bytes: Bytes) -> Result<Vec<TopicPartition>, ClientCodecError> {
     if bytes.is_empty() {
         return Ok(Vec::new());
     }

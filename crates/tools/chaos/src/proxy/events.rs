@@ -3,13 +3,13 @@
 //! # Invariant
 //! These events explain a finding and never cause one, so a message that cannot be decoded is skipped.
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
+use ottla_client::decode_assignment;
 use ottla_wire::{
-    Api, ErrorCode, Request, decode_embedded, decode_request, decode_response,
+    Api, ErrorCode, Request, decode_request, decode_response,
     messages::{
-        ConsumerGroupHeartbeatRequest, ConsumerProtocolAssignment, EndTxnRequest, HeartbeatRequest,
-        InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest, StreamsGroupHeartbeatRequest,
-        SyncGroupRequest,
+        ConsumerGroupHeartbeatRequest, EndTxnRequest, HeartbeatRequest, InitProducerIdRequest,
+        JoinGroupRequest, LeaveGroupRequest, StreamsGroupHeartbeatRequest, SyncGroupRequest,
     },
 };
 
@@ -21,9 +21,6 @@ use crate::{
     clock::RunMs,
     history::{Actor, EventKind, error_name},
 };
-
-/// The newest version of a consumer's assignment. Later ones only add fields.
-const ASSIGNMENT_VERSION_MAX: i16 = 3;
 
 /// The kind and the text of an event.
 struct Description(EventKind, String);
@@ -162,14 +159,12 @@ fn describe_request(
     }
 }
 
-fn classic_assignment(mut bytes: Bytes) -> Option<Description> {
-    let decoded: ConsumerProtocolAssignment = match bytes.try_get_i16() {
-        Ok(version) => decode_embedded(version.clamp(0, ASSIGNMENT_VERSION_MAX), bytes).ok()?,
-        Err(_) => ConsumerProtocolAssignment::default(),
-    };
-    let topics = decoded.assigned_partitions.iter();
-    Some(assignment(topics.map(|topic| {
-        format!("{} {:?}", topic.topic.as_str(), topic.partitions)
+fn classic_assignment(bytes: Bytes) -> Option<Description> {
+    let partitions = decode_assignment(bytes).ok()?;
+    let topics = partitions.chunk_by(|a, b| a.topic == b.topic);
+    Some(assignment(topics.map(|partitions| {
+        let indexes = Vec::from_iter(partitions.iter().map(|assigned| assigned.partition));
+        format!("{} {indexes:?}", partitions[0].topic)
     })))
 }
 
