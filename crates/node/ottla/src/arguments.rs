@@ -23,7 +23,7 @@ Examples:
   ottla topic create orders && seq 9 | ottla produce orders && ottla consume orders --from-beginning --until-end
       create a topic, produce to it and consume from it on localhost:9092
   ottla kafka-topics --bootstrap-server localhost:9092 --list
-      run one of Kafka's scripts; a link to ottla with the script's name does the same";
+      run one of Kafka's scripts; a symbolic link named kafka-topics that points to ottla does the same";
 
 /// A Kafka-compatible, replicated event-streaming cluster.
 #[derive(Debug, Parser)]
@@ -82,8 +82,8 @@ pub(crate) enum Command {
     Dev(DevArguments),
     /// Generate certificates, users and settings for a secured development cluster
     ///
-    /// Prints the client settings. Running it again keeps the authority and the passwords, and renews
-    /// the nodes' certificate.
+    /// Prints the client settings. Running the command again keeps the certificate authority and the
+    /// passwords, and renews the nodes' certificate.
     DevCredentials(CredentialsArguments),
     /// Print the configuration reference as Markdown
     ConfigDocs,
@@ -129,7 +129,7 @@ pub(crate) struct DevArguments {
     /// Kafka port of the first node; its controller port is 10 higher
     #[arg(long, default_value_t = 9092)]
     pub(crate) port: u16,
-    /// HTTP port of the first node; its schema registry port is 1 higher, and the next two nodes add 10000 each
+    /// HTTP port of the first node; its schema registry port is 1 higher. The second and third node use ports that are 10000 and 20000 higher
     #[arg(long, default_value_t = 8080)]
     pub(crate) http_port: u16,
     /// Require TLS, SCRAM and ACLs, with generated certificates and passwords
@@ -155,7 +155,7 @@ pub(crate) struct CredentialsArguments {
     /// Comma-separated host names for the nodes' certificate, in addition to localhost
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) hosts: Vec<String>,
-    /// Also write each host's own files to DIR/HOST, for a container to mount in place of DIRECTORY
+    /// Also write the files that each host needs to DIR/HOST, so that a container can mount them instead of all of DIRECTORY
     #[arg(long, value_name = "DIR", requires = "hosts")]
     pub(crate) per_host: Option<PathBuf>,
 }
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn the_argument_definitions_pass_claps_checks() {
         Arguments::command().debug_assert();
     }
 

@@ -37,7 +37,7 @@ pub struct AclArguments {
 
 #[derive(Debug, Subcommand)]
 enum AclCommand {
-    /// List ACLs; filters also find the wildcard and prefixed ACLs that apply
+    /// List ACLs; with a filter, also the wildcard and prefixed ACLs that apply to it
     #[command(after_help = "Examples:\n  ottla acl list\n  ottla acl list alice --topic orders")]
     List {
         /// List only the ACLs that apply to this principal

@@ -23,8 +23,9 @@ Examples:
   ottla backup verify --config server.properties
   ottla backup restore-topic orders --as orders-restored --time 2h --wait
 
-list and verify need no cluster. With --url, they take the bucket's options from
-OTTLA_REMOTE_STORAGE_OPTIONS. Without it, they read the configuration as `ottla server` does.";
+`list` and `verify` read the bucket directly, and need no running cluster. With --url, they take the
+bucket's options from OTTLA_REMOTE_STORAGE_OPTIONS. Without --url, they read the URL and the options
+from a node's configuration, as `ottla server` does.";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:
@@ -46,10 +47,10 @@ enum BackupCommand {
     /// List the restore points in a bucket
     #[command(after_help = EXAMPLES)]
     List(BucketArguments),
-    /// Download and check all that the newest complete restore point needs
+    /// Download the newest complete restore point and verify its records
     #[command(after_help = EXAMPLES)]
     Verify(BucketArguments),
-    /// Create a topic without retention from the newest restore point
+    /// Restore a topic from the newest restore point into a new topic with unlimited retention
     #[command(after_help = RESTORE_EXAMPLES)]
     RestoreTopic(RestoreArguments),
 }
@@ -63,7 +64,7 @@ pub struct BucketArguments {
     /// Properties file of a node, with the bucket's URL and options
     #[arg(long, short, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Ignore later points: a timestamp, or an age such as 2h
+    /// Ignore restore points after this time, given as a timestamp or as an age such as `2h`
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp_or_age)]
     pub time: Option<i64>,
 }
@@ -76,7 +77,7 @@ struct RestoreArguments {
     /// Name of the new topic
     #[arg(long = "as", value_name = "NEW")]
     target: String,
-    /// Ignore later points: a timestamp, or an age such as 2h
+    /// Ignore restore points after this time, given as a timestamp or as an age such as `2h`
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp_or_age)]
     time: Option<i64>,
     /// Wait until the records are downloaded, and every partition has a leader

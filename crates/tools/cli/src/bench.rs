@@ -47,15 +47,15 @@ Examples:
   ottla bench transactions --clients 32 --record-bytes 100
       commits per second, and the longest time that a producer went without a commit
   ottla bench replay --clients 12 --in-flight 5 --batch-bytes 15360
-      requests per second that the brokers can take, from a client that costs almost nothing
+      maximum requests per second, measured with prebuilt requests that cost the client almost no CPU
   ottla bench replay --clients 64 --record-bytes 100 --batch-bytes 0 --rate 2000
       latency of requests with one record each
   ottla bench replay --clients 12 -p 96 --request-partitions 32 -s 100 --batch-bytes 0
       requests with one record for each of 32 partitions, as from a producer with keys
 
-A batch of replay has as many values as fit in --batch-bytes, at least one. \
-Each client is one connection to a leader, and writes to that broker's partitions in turn. \
-It is not idempotent and does not retry.
+The replay workload sends the same prebuilt batches repeatedly. A batch holds as many records as fit in \
+--batch-bytes, and at least one. Each client is one connection to a leader, and writes to that broker's \
+partitions in turn, without idempotence or retries.
 
 Latency is send to acknowledgement (produce, replay), send to receipt (e2e), poll time (consume) or \
 begin to commit (transactions).
@@ -115,7 +115,7 @@ pub struct BenchArguments {
     /// or 1 for e2e); for replay, requests per connection (default: 1000 with --rate, otherwise 1)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     in_flight: Option<u32>,
-    /// Partitions that get a batch in each request; only for replay
+    /// Number of partitions that each request writes to; only for replay
     #[arg(long, value_name = "N", default_value_t = NonZeroUsize::MIN)]
     request_partitions: NonZeroUsize,
     /// Use this existing topic instead of a temporary one; all workloads but consume write to it
@@ -157,7 +157,7 @@ enum Workload {
     E2e,
     /// Produce in transactions; latency is the time from begin to commit
     Transactions,
-    /// Send ready-made Produce requests; latency is the time from request to response
+    /// Send prebuilt Produce requests; latency is the time from request to response
     Replay,
 }
 

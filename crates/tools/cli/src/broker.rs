@@ -41,7 +41,7 @@ enum BrokerCommand {
     /// Move all replicas off a broker, and remove it from the cluster once it has stopped
     #[command(after_help = EXAMPLES)]
     Decommission(DecommissionArguments),
-    /// Move leadership off a broker, and do not rebuild its replicas while it is down
+    /// Move leadership off a broker, and do not re-replicate its partitions while it is down
     #[command(after_help = MAINTENANCE_EXAMPLES)]
     Maintenance {
         /// Id of the broker
@@ -61,10 +61,10 @@ struct DecommissionArguments {
     /// Wait until the broker has no replicas and can be stopped
     #[arg(long)]
     wait: bool,
-    /// Keep the broker, and cancel the moves that are under way
+    /// Cancel the decommission and its replica moves, and keep the broker in the cluster
     #[arg(long, conflicts_with = "wait")]
     cancel: bool,
-    /// Lower the replication factor of topics that have more replicas than brokers remain
+    /// Lower a topic's replication factor if it exceeds the number of remaining brokers
     #[arg(long, conflicts_with = "cancel")]
     force: bool,
     #[command(flatten)]

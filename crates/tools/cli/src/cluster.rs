@@ -60,7 +60,7 @@ enum ClusterCommand {
     /// List the connected clients, their software and their risky settings (Ottla only)
     #[command(after_help = "Examples:\n  ottla cluster clients")]
     Clients,
-    /// Show, start or pause the moves that repair and level the cluster (Ottla only)
+    /// Show, start or pause the replica moves that repair and balance the cluster (Ottla only)
     Balance(balance::BalanceArguments),
     /// Show log directories and their disk usage
     LogDirs(brokers::LogDirsArguments),

@@ -26,7 +26,7 @@ Examples:
   ottla config append topic/orders cleanup.policy=delete
   ottla config list
 
-RESOURCE is topic/NAME, broker/ID, brokers (the default of all brokers) or group/NAME.";
+RESOURCE is topic/NAME, broker/ID, brokers (the cluster-wide broker defaults) or group/NAME.";
 
 pub(crate) const SOURCE_TOPIC: i8 = 1;
 pub(crate) const SOURCE_DEFAULT: i8 = 5;

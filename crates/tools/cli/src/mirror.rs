@@ -33,7 +33,7 @@ Examples:
   ottla mirror delete old";
 
 const SOURCE_EXAMPLES: &str = "\
-A broker inspects the source first, which may take two minutes more than --timeout.
+A broker first inspects the source cluster, so the command waits up to two minutes longer than --timeout.
 
 Examples:
   ottla mirror create old --source kafka-1:9092,kafka-2:9092 --topics 'orders.*' --throttle 50MiB
@@ -60,9 +60,9 @@ pub struct MirrorArguments {
 
 #[derive(Debug, Subcommand)]
 enum MirrorCommand {
-    /// Report what a mirror would copy, and what would keep it from working
+    /// Report what a mirror would copy from a source cluster, and any problems that would stop it
     Check(check::CheckArguments),
-    /// Start to copy a cluster's topics, groups and settings
+    /// Start copying another cluster's topics, groups and settings
     #[command(after_help = SOURCE_EXAMPLES, mut_arg("source", |argument| argument.required(true)))]
     Create {
         #[command(flatten)]
@@ -75,11 +75,11 @@ enum MirrorCommand {
     Alter {
         #[command(flatten)]
         options: Options,
-        /// Regular expression for the whole names of the topics to copy; earlier copies stay
+        /// Regular expression that must match a topic's whole name; topics that were already copied are kept
         #[arg(long, value_name = "PATTERN")]
         topics: Option<String>,
-        /// From now on, copy all ACLs, quotas and users. A prefix or wildcard then also covers a topic
-        /// whose own ACL was deleted here
+        /// From now on, copy all ACLs, quotas and users. A copied prefixed or wildcard ACL then also grants
+        /// access to a topic whose own ACL was deleted on this cluster
         #[arg(long)]
         all_access: bool,
     },
@@ -91,12 +91,12 @@ enum MirrorCommand {
     /// Continue copying, or cancel a promotion that has not finished
     #[command(after_help = PAUSE_EXAMPLES)]
     Resume(Named),
-    /// Accept all gaps in the copy that `ottla mirror status` lists
+    /// Accept the gaps that `ottla mirror status` lists, such as records that the source deleted before they were copied
     #[command(after_help = "Examples:\n  ottla mirror accept-gaps old")]
     AcceptGaps(Named),
-    /// Stop copying for good, and make the topics writable
+    /// Stop copying permanently, and make the copied topics writable
     Promote(promote::PromoteArguments),
-    /// Delete a mirror, and its topics and settings unless it has been promoted
+    /// Delete a mirror; unless it has been promoted, also delete the topics and settings that it copied
     #[command(after_help = EXAMPLES)]
     Delete {
         #[command(flatten)]
@@ -118,7 +118,7 @@ struct Options {
     name: String,
     #[command(flatten)]
     source: SourceArguments,
-    /// Bytes per second for all brokers together, such as 50MiB; 0 is no limit
+    /// Maximum bytes per second that all brokers together copy, such as 50MiB; 0 means no limit
     #[arg(long, value_name = "BYTES_PER_S", value_parser = parse_bytes)]
     throttle: Option<i64>,
 }

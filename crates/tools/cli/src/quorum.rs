@@ -41,7 +41,7 @@ enum QuorumCommand {
     #[command(
         after_help = "Examples:\n  ottla quorum add 4@kafka-4:9093\n\nStart the controller first, \
         with the current voters and itself in controller.quorum.voters. It stays a voter until \
-        `ottla quorum remove`, whatever the other nodes list."
+        `ottla quorum remove`, even if controller.quorum.voters on the other nodes does not list it."
     )]
     Add {
         /// The controller's node id and listener
@@ -50,11 +50,11 @@ enum QuorumCommand {
         #[command(flatten)]
         common: Common,
     },
-    /// Remove a voter, unless the others would have no majority
+    /// Remove a voter; refused if the remaining voters would have no working majority
     #[command(
         after_help = "Examples:\n  ottla quorum remove 3\n\nKeep the controller running until the \
-        command returns. It stays out until `ottla quorum add`, whatever controller.quorum.voters \
-        lists."
+        command returns. The controller does not vote again until `ottla quorum add`, even if \
+        controller.quorum.voters still lists it."
     )]
     Remove {
         /// The voter's node id
@@ -63,11 +63,13 @@ enum QuorumCommand {
         #[command(flatten)]
         common: Common,
     },
-    /// Make a stopped controller the only voter, after the majority was lost for good (Ottla only)
+    /// Make a stopped controller the only voter, after a majority of the voters was permanently lost (Ottla only)
     #[command(
         after_help = "Examples:\n  ottla quorum recover --config server.properties\n  ottla quorum \
-        recover --config server.properties --execute\n\nRun it on one survivor only: the one with \
-        the highest last term, then index. It reads the configuration as `ottla server` does."
+        recover --config server.properties --execute\n\nRun it without --execute on each surviving \
+        controller. Then use --execute on only one: the controller whose log has the highest last term \
+        or, if the terms are equal, the highest last index. The command reads the configuration as \
+        `ottla server` does."
     )]
     Recover(RecoverArguments),
 }
@@ -81,7 +83,7 @@ pub struct RecoverArguments {
     /// Set a config key, overriding the file and the environment (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub overrides: Vec<String>,
-    /// Recover; without this, only show what the controller holds
+    /// Perform the recovery; without this option, only show the state of the controller's log
     #[arg(long)]
     pub execute: bool,
     /// Recover even if the quorum works or another controller has a longer log

@@ -29,15 +29,15 @@ pub enum Command {
     Transaction(transaction::TransactionArguments),
     /// Show and change topic, broker and group configs
     Config(config::ConfigArguments),
-    /// Inspect brokers, the controller quorum, log directories and features
+    /// Check the cluster's health, inspect brokers and events, balance and upgrade
     Cluster(cluster::ClusterArguments),
     /// Decommission a broker, or put it into maintenance (Ottla only)
     Broker(broker::BrokerArguments),
     /// Describe the controller quorum, add and remove voters, or recover a lost quorum
     Quorum(quorum::QuorumArguments),
-    /// List and verify restore points, or restore a topic (Ottla only)
+    /// List and verify backups, or restore a topic from one (Ottla only)
     Backup(backup::BackupArguments),
-    /// Copy another cluster, and promote the copy (Ottla only)
+    /// Copy another cluster continuously, and switch over to the copy (Ottla only)
     Mirror(mirror::MirrorArguments),
     /// List, register, check and delete schemas in the schema registry
     Schema(schema::SchemaArguments),
@@ -57,7 +57,7 @@ pub enum Command {
     DumpLog(dump_log::DumpLogArguments),
     /// Check the logs of running brokers or of a data directory for corruption
     Scrub(scrub::ScrubArguments),
-    /// List, import or purge unassigned logs and truncated records (Ottla only)
+    /// List, import or purge logs and truncated records that a broker has set aside (Ottla only)
     Stray(stray::StrayArguments),
 }
 

@@ -26,7 +26,7 @@ Examples:
       scrub the logs of a stopped broker
 
 Brokers also scrub their logs once per `ottla.scrub.period.ms`. A damaged replica is repaired \
-from a healthy one. If there is none, its undamaged records remain readable.
+from a healthy replica. If there is no healthy replica, the undamaged records remain readable.
 
 Exit codes: 0 no damage, 1 damage found, 2 invalid arguments, 3 no such directory, \
 4 no damage found, but some logs could not be read.";
@@ -35,7 +35,7 @@ Exit codes: 0 no damage, 1 damage found, 2 invalid arguments, 3 no such director
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ScrubArguments {
-    /// Only these brokers, separated by commas
+    /// Scrub only these brokers, separated by commas
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     broker: Vec<i32>,
     /// Show the current status without starting a scrub

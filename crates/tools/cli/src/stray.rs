@@ -20,7 +20,10 @@ const EXAMPLES: &str = "\
 Examples:
   ottla stray list
   ottla stray import orders --execute
-  ottla stray purge orders --execute";
+  ottla stray purge orders --execute
+
+A stray is partition data that a broker has set aside instead of deleting it, such as the log of a topic \
+that the cluster's metadata does not know, or records that were truncated from a log.";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -48,7 +51,7 @@ enum StrayCommand {
     /// List stray partitions
     #[command(after_help = LIST_EXAMPLES)]
     List(Selection),
-    /// Serve a topic's strays again, at their original offsets; a dry run without --execute
+    /// Turn a topic's strays back into partitions, with their original offsets; a dry run without --execute
     Import(import::ImportArguments),
     /// Delete strays permanently; a dry run without --execute
     Purge(PurgeArguments),

@@ -34,39 +34,41 @@ Examples:
 const EXAMPLES: &str = "\
 Examples:
   ottla chaos
-      three new nodes and a checked workload, under random faults for one minute
+      start three nodes and a built-in workload, inject random faults for one minute, and check the records
   ottla chaos --topic orders:6 -- python3 app.py
-      your application as the workload; it must connect to $KAFKA_BOOTSTRAP_SERVERS
+      run your application as the workload; it must connect to $KAFKA_BOOTSTRAP_SERVERS
   ottla chaos --feed orders --expect orders:invoices:exactly-once:json=id -- ./app
-      supplies orders, and follows each to its invoice
+      produce generated records to orders, and check that each leads to exactly one record in invoices
   ottla chaos --feed orders=orders.jsonl --check ./audit.sh --instances 2 --seeds 10 -- ./app
   ottla chaos --seed 7 --duration 10m -o json -- java -jar app.jar
   ottla chaos --faults freeze:leader,kill:all --hold 20s -- ./app
   ottla chaos --log-dirs 2 --faults io-error,full-disk,hung-disk,power
   ottla chaos --scenario faults.txt --wait-for-exit -- ./import-and-verify.sh
   ottla chaos --compose deploy/docker-compose.yml
-      the containers of a running cluster instead of new nodes";
+      inject the faults into the containers of a running cluster, instead of starting nodes";
 
 const REFERENCE: &str = "\
-Targets, which are resolved when a fault starts:
+Targets (the TARGET of --faults or of a scenario line), which are resolved when a fault starts:
   2                            the node with this id
   controller                   the active controller
   leader[:TOPIC[:PARTITION]]   a partition's leader; by default of a topic that the clients use
   coordinator[:GROUP]          a group's coordinator; by default of a group that the clients use
   all                          all nodes at once (only for kill, stop, freeze, wipe and power)
   app[:before-write|:before-commit|:after-commit]
-                               an instance of the application (for kill, stop and freeze)
-  app                          the only target of lost-ack, error, abort, reject, rebalance and poison
+                               an instance of your application, optionally at that point of its work
+                               (only for kill, stop and freeze)
+The faults lost-ack, error, abort, reject, rebalance and poison always affect your application.
 
-A scenario has one round of faults per line, and the cluster recovers after each:
+A --scenario file has one round of faults per line. The cluster recovers before the next round starts:
   wait 5s                      # time without faults before the next round (default: 2s)
   kill leader:orders:0 for 3s
   delay 2 for 6s by 300ms and freeze controller for 4s after 1s
 
 Every client connects through a proxy, which records what was acknowledged, delivered and \
-committed. The run also fails if a node exits or panics, if the cluster takes no writes while one node \
-has a fault, or if it does not recover within 60 s and the healthy period of a demoted node. \
-Ctrl-C ends the faults and reports; a second one skips the checks.
+committed. The run also fails if a node exits or panics, if the cluster accepts no writes while one node \
+has a fault, or if the cluster does not recover within 60 s. A node that was demoted for being slow gets \
+extra time, because it must stay healthy for a while before it may lead again. \
+The first Ctrl-C ends the faults and reports the result; a second Ctrl-C skips the checks.
 
 Exit codes: 0 passed, 1 failed, 2 no verdict (also for invalid arguments and after Ctrl-C).";
 
@@ -78,15 +80,15 @@ const FEED_MIB_MAX: u64 = 64;
 #[command(after_help = SHORT_EXAMPLES, mut_args = shorten_help, after_long_help = long_help())]
 #[command(group = ArgGroup::new("started").args(["command", "service"]), group = ArgGroup::new("clients").args(["command", "service", "serve"]))]
 pub struct ChaosArguments {
-    /// Time for faults
+    /// How long to inject faults
     ///
-    /// Waits for late outputs do not count. With 60s or more, the run goes on until it has tried all the common faults of an application.
+    /// Time spent waiting for late output of the application does not count. With 60s or more, the run continues until each of the default application faults has been tried.
     #[arg(long, short = 'd', value_name = "DURATION", default_value = "60s", value_parser = bounded_duration)]
     duration: Duration,
-    /// Repeat the schedule of an earlier run (default: random)
+    /// Seed of the random fault schedule, to repeat an earlier run (default: random)
     #[arg(long, value_name = "N", help_heading = "Faults")]
     pub(super) seed: Option<u64>,
-    /// Comma-separated faults to draw from (default: those of whole nodes, and the common ones of an application)
+    /// Comma-separated faults to choose from (default: the faults that affect a whole node, and the common application faults)
     #[arg(
         long,
         value_name = "FAULT[:TARGET]",
@@ -106,7 +108,7 @@ pub struct ChaosArguments {
     /// Use the running cluster of this compose file, instead of starting three nodes
     #[arg(long, value_name = "FILE", help_heading = "Cluster")]
     pub(super) compose: Option<PathBuf>,
-    /// The compose project, if it was started with another name than its default (required for wipe)
+    /// Name of the compose project, if it is not the default name (required for the wipe fault)
     #[arg(
         long,
         value_name = "NAME",
@@ -120,15 +122,15 @@ pub struct ChaosArguments {
     /// The number of log directories of each new node
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8), conflicts_with = "compose", help_heading = "Cluster")]
     log_dirs: u8,
-    /// The binary of the new nodes (default: this one)
+    /// The binary that the new nodes run (default: this program)
     #[arg(long, value_name = "PATH", conflicts_with = "compose", hide = true)]
     binary: Option<PathBuf>,
-    /// Use the cluster and the further faults of a test rig
+    /// Use the cluster and the additional faults that this test rig file describes
     #[arg(long, value_name = "FILE", conflicts_with_all = ["compose", "binary", "overrides", "log_dirs"], hide = true)]
     rig: Option<PathBuf>,
     /// Create this topic first
     ///
-    /// Repeatable. It gets 3 partitions by default, and an existing topic is kept.
+    /// The topic gets 3 partitions by default. A topic that already exists is left unchanged. Repeatable.
     #[arg(long, value_name = "NAME[:PARTITIONS]", value_parser = parse_topic)]
     topic: Vec<NewTopic>,
     /// After the faults, wait for the command to exit instead of stopping it with SIGTERM
@@ -144,12 +146,12 @@ pub struct ChaosArguments {
     service: Option<String>,
     /// Run this many copies
     ///
-    /// Each gets its number in $OTTLA_CHAOS_INSTANCE.
+    /// Each copy of the application gets its number in $OTTLA_CHAOS_INSTANCE.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16), requires = "started")]
     instances: u8,
     /// Supply this topic with records
     ///
-    /// They are generated orders, or the lines of a file as VALUE or KEY<tab>VALUE. Repeatable.
+    /// The records are generated sample orders, or the lines of FILE, each VALUE or KEY<tab>VALUE. Repeatable.
     #[arg(long, value_name = "TOPIC[=FILE]", requires = "clients")]
     feed: Vec<String>,
     /// Records per second of each feed (default: 50, or a file's lines spread over the run)
@@ -167,17 +169,17 @@ pub struct ChaosArguments {
         help_heading = "Application"
     )]
     schema_registry: Option<Option<String>>,
-    /// Start no application: print one line of JSON, and take faults and give the verdict over HTTP
+    /// Let your own tests drive the run: print the addresses as one line of JSON, then accept faults and return the verdict over HTTP
     #[arg(long, conflicts_with_all = ["duration", "seed", "seeds", "faults", "hold", "scenario", "output"], help_heading = "Application")]
     pub(super) serve: bool,
     /// Follow each input to its output
     ///
-    /// Each record of IN must reach OUT at-least-once or exactly-once, and each key must keep its order. ID is value (default), key, header=NAME or json=FIELD. OUT can be several topics, as in A+B. Repeatable.
+    /// Each record of topic IN must lead to a record in topic OUT, and the records of each key must stay in order. GUARANTEE is at-least-once or exactly-once. ID says what matches an output to its input: value (default), key, header=NAME or json=FIELD. OUT can be several topics, as in A+B. Repeatable.
     #[arg(long, value_name = "IN:OUT:GUARANTEE[:ID]", requires = "clients")]
     expect: Vec<Expectation>,
     /// Find the fewest faults that fail
     ///
-    /// After a failure, runs the application again and again, for 10m or the given time. That repeats its side effects: see --reset.
+    /// After a failure, reruns the application with fewer and fewer faults, for 10m or the given time. Each rerun repeats the application's side effects: see --reset.
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, default_missing_value = "10m", value_parser = bounded_duration, requires = "started")]
     pub(super) shrink: Option<Duration>,
     /// Run this shell command before each run, for example to empty a database
@@ -194,7 +196,7 @@ pub struct ChaosArguments {
     /// Let --expect accept the outputs of a key in any order
     #[arg(long, requires = "expect", help_heading = "Verdict")]
     unordered: bool,
-    /// Play all faults, instead of ending at the first failure
+    /// Inject all faults, instead of stopping at the first failure
     #[arg(long, requires = "started", help_heading = "Verdict")]
     keep_going: bool,
     /// Compare the output with that of a run without faults
@@ -202,7 +204,7 @@ pub struct ChaosArguments {
     baseline: bool,
     /// Judge the result with a shell command
     ///
-    /// It runs at the end, with the application's variables, and must exit with 0. If it prints the id of a record of --feed, the report follows that record.
+    /// The command runs at the end, with the same environment variables as the application, and must exit with 0. If it prints the id of a record from --feed, the report shows what happened to that record.
     #[arg(long, value_name = "COMMAND", requires = "clients")]
     check: Option<String>,
     /// Comma-separated kinds of findings that only warn
@@ -224,10 +226,10 @@ pub struct ChaosArguments {
     /// How long the application may make no progress after the cluster has recovered
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = bounded_duration, requires = "clients", help_heading = "Verdict")]
     drain_timeout: Duration,
-    /// Run this many seeds, counting from --seed or 1. Writes a report for each, and JUnit XML beside them
+    /// Run this many seeds, counting from --seed or 1. Writes an HTML report for each seed, and one JUnit XML file
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000), conflicts_with = "scenario", help_heading = "Faults")]
     pub(super) seeds: Option<u64>,
-    /// Write the HTML report to this file, and the scenario of --shrink beside it
+    /// Write the HTML report to this file; --shrink writes its scenario file to the same directory
     #[arg(
         long,
         value_name = "FILE",
@@ -242,7 +244,7 @@ pub struct ChaosArguments {
     pub(super) confirm: Confirm,
     /// Your application, which connects to $KAFKA_BOOTSTRAP_SERVERS
     ///
-    /// Without one, a built-in workload runs.
+    /// Without a command, a built-in workload runs.
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -272,7 +274,7 @@ fn long_help() -> String {
     let [failures, warnings, notes] =
         [Severity::Failure, Severity::Warning, Severity::Note].map(findings);
     format!(
-        "{EXAMPLES}\n\nFindings that fail the run:\n{failures}\nWarnings:\n{warnings}\nNotes, which faults cause in correct applications too:\n{notes}\nFaults:\n{kinds}\n{REFERENCE}"
+        "{EXAMPLES}\n\nFindings that fail the run:\n{failures}\nWarnings:\n{warnings}\nNotes (faults cause these findings even in a correct application):\n{notes}\nFaults:\n{kinds}\n{REFERENCE}"
     )
 }
 

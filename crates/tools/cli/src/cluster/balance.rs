@@ -19,15 +19,16 @@ Examples:
   ottla cluster balance pause
   ottla cluster balance adopt orders
 
-The balancer runs by itself. Without --dry-run, this command only ends its wait for \
-ottla.balancer.delay.ms, and resets the daily limit on each partition's moves.";
+The balancer runs automatically, but it starts load balancing only after the brokers have been stable for \
+ottla.balancer.delay.ms. `ottla cluster balance` skips that delay and starts now. It also resets the limit \
+on how often a partition may be moved per day. With --dry-run, it changes nothing.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BalanceArguments {
     #[command(subcommand)]
     command: Option<BalanceCommand>,
-    /// Only show the brokers' load, and what the balancer does and would do
+    /// Only show the brokers' load, and the running, planned and blocked moves
     #[arg(long)]
     dry_run: bool,
     /// Wait until nothing is left to move
@@ -40,7 +41,7 @@ enum BalanceCommand {
     /// Start no more moves for repair and leveling; decommissions go on
     #[command(after_help = EXAMPLES)]
     Pause,
-    /// Continue after a pause
+    /// Resume the balancer after `pause`
     #[command(after_help = EXAMPLES)]
     Resume,
     /// Let the balancer move partitions that were assigned by hand or before an upgrade

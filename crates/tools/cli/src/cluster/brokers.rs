@@ -299,7 +299,7 @@ pub(crate) async fn api_versions(session: &Session, arguments: &ApiVersionsArgum
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  ottla cluster unregister-broker 4\n\nThe broker must be \
-    shut down. In Ottla, prefer `ottla broker decommission`, which says what it cannot move."
+    shut down. In Ottla, prefer `ottla broker decommission`, which reports the partitions that it cannot move."
 )]
 pub(crate) struct UnregisterArguments {
     /// Id of the broker to unregister

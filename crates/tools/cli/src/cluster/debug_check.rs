@@ -34,21 +34,21 @@ Examples:
   ottla cluster debug-check --topic 'orders-*' --last 100000
   ottla cluster debug-check --patience 2m -o json
 
-Checks, with their ids in docs/reference/reliability.md:
-  epoch-fencing   no two brokers name different leaders for one leader epoch
-  log-matching   replicas with a batch of equal offset and epoch are equal up to it
-  isr-completeness   every in-sync replica holds what was committed when the check began
-  monotonic-offsets   no leader's high watermark decreases between two reads
-  log-matching   leader epochs rise along each log
-  idempotent-writes  sequences of each producer have no gap and no repeat
-  monotonic-offsets  log start, last stable offset, high watermark and log end are in order
-  recovery-after-faults  every partition has a leader, and all of its replicas are in sync
-  crash-recovery   no log has an offset gap (compacted topics: no batches overlap)
-  compaction-keeps-latest   compacted replicas agree on every record that both have
-  compaction-keeps-latest   compacted replicas agree on the latest value of every key
-  deleted-keys-stay-deleted   no replica keeps a value without the tombstone that another one has for it
-  corruption-detected  every batch of every replica has a valid checksum
-  consistent-metadata   leader, ISR, ELR and replicas are consistent
+Checks, by the name of their guarantee in docs/reference/reliability.md:
+  epoch-fencing              no two brokers name different leaders for one leader epoch
+  log-matching               two replicas that have a batch with the same offset and leader epoch are
+                             identical up to that batch; leader epochs increase along each log
+  isr-completeness           every in-sync replica has the records that were committed when the check began
+  monotonic-offsets          no leader's high watermark decreases between two reads;
+                             log start <= last stable offset <= high watermark <= log end
+  idempotent-writes          each producer's sequence numbers have no gap and no duplicate
+  recovery-after-faults      every partition has a leader, and all of its replicas are in sync
+  crash-recovery             no log has an offset gap (compacted topics: no batches overlap)
+  compaction-keeps-latest    compacted replicas agree on every record that both have, and on the latest
+                             value of every key
+  deleted-keys-stay-deleted  no replica keeps a key's value but lacks the tombstone that another replica has
+  corruption-detected        every batch of every replica has a valid checksum
+  consistent-metadata        leader, ISR, ELR and replicas are consistent
 
 A failed check is retried, and reported only if it still fails after --patience.
 Acknowledgements to clients, unserved data on disk and controller internals are not checked.

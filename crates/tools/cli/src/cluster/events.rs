@@ -34,8 +34,9 @@ const SEEN_MAX: usize = 200_000;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The brokers that respond are asked, so this works without a quorum. If one is missing, the exit code is 4.
-A time after `<` is when a broker that had been out of contact learned of the event.
+The command merges the events of all brokers that respond, so it works without a controller quorum. If a
+broker does not respond, the exit code is 4. A time that starts with `<` is an upper bound: it is when a
+disconnected broker learned of the event.
 
 Examples:
   ottla cluster events --since 10m
@@ -57,7 +58,7 @@ pub(super) struct EventsArguments {
     /// Show only events about this group
     #[arg(long)]
     group: Option<String>,
-    /// Show at most this many events; the most frequent kinds lose their oldest
+    /// Show at most this many events; the oldest events of the most frequent kinds are left out first
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 100)]
     limit: usize,
     /// Keep printing new events; with -o json, one object per line

@@ -18,11 +18,12 @@ use crate::{
 };
 
 const EXAMPLES: &str = "\
-Exit code 0 means yes. Anything that could not be checked means no, so the user needs DESCRIBE on the
-cluster and on all topics, and DESCRIBE_CONFIGS on the topics for --safe-to-stop.
+The exit code is 0 only if the cluster is healthy or, with --safe-to-stop, if the node can be stopped.
+A check that cannot be made counts as failed. The user therefore needs DESCRIBE on the cluster and on all
+topics, and for --safe-to-stop also DESCRIBE_CONFIGS on the topics.
 
-A new cluster is healthy only once all its voters, and the brokers on those nodes, have joined. It
-cannot know of other brokers before they first register: give their total with --brokers.
+A new cluster is healthy once all its voters, and the brokers on those nodes, have joined. Other brokers
+are unknown until they first register, so pass the expected number of brokers with --brokers.
 
 Examples:
   ottla cluster health
@@ -37,7 +38,7 @@ const TOPICS_SHOWN: usize = 5;
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct HealthArguments {
-    /// Check again until the answer is yes, for at most this long (default: 5m)
+    /// Repeat the check until it passes, for at most this long (default: 5m)
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "5m", value_parser = parse_duration)]
     wait: Option<Duration>,
     /// Also require that at least this many brokers have registered

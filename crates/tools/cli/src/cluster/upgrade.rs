@@ -15,7 +15,7 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  ottla cluster upgrade --dry-run\n  ottla cluster upgrade")]
 pub(crate) struct UpgradeArguments {
-    /// The level to finalize [default: the highest that any live broker supports]
+    /// The ottla.version level to finalize (default: the highest that any live broker supports)
     #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(i16).range(1..))]
     to: Option<i16>,
     /// Only check, and name the nodes that prevent the upgrade

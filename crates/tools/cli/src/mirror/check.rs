@@ -16,7 +16,8 @@ use crate::{
 };
 
 const EXAMPLES: &str = "\
-This needs no Ottla cluster, and changes nothing on the source. Exit code 1 means a problem.
+This needs no Ottla cluster, and changes nothing on the source. The exit code is 1 if a mirror of this
+source would not work.
 
 Examples:
   ottla mirror check --source kafka-1:9092

@@ -19,7 +19,7 @@ use crate::{
 
 const EXAMPLES: &str = "\
 Without --force, the promotion waits until the source's producers and consumers have stopped, and
-loses nothing. Ctrl-C does not cancel it; `ottla mirror resume` does.
+loses no records. Ctrl-C does not cancel the promotion; `ottla mirror resume` does.
 
 Examples:
   ottla mirror promote old
@@ -30,10 +30,10 @@ Examples:
 pub(super) struct PromoteArguments {
     /// Name of the mirror
     name: String,
-    /// Do without the source: return to the last consistent cut, and give up the records beyond it
+    /// Promote without the source: truncate the copy to the last consistent cut (offsets at which no transaction is half copied), and lose later records
     #[arg(long)]
     force: bool,
-    /// Take whatever has been copied, also parts of transactions, instead of the cut
+    /// Keep all copied records instead of truncating, even if that leaves partial transactions
     #[arg(long, requires = "force")]
     accept_incomplete: bool,
     /// Return as soon as the promotion has begun

@@ -27,19 +27,19 @@ pub(super) struct SourceArguments {
     /// Comma-separated `HOST:PORT` list of the source's bootstrap brokers
     #[arg(long, value_name = "BROKERS")]
     source: Option<String>,
-    /// Kafka client properties file for the source. A mirror reads the paths in it on the brokers,
-    /// if they are in ottla.request.allowed.directories
+    /// Kafka client properties file for the source. Files that it names, such as key stores, are read
+    /// on the brokers and must be in ottla.request.allowed.directories
     #[arg(long, value_name = "FILE")]
     source_config: Option<PathBuf>,
-    /// Controller listeners of a Kafka source, to copy SCRAM users with --all-access. For these,
-    /// keys of --source-config that start with `controller.` override the others
+    /// Controller listeners of a Kafka source, needed to copy SCRAM users with --all-access. For these
+    /// connections, a key `controller.KEY` in --source-config overrides `KEY`
     #[arg(long, value_name = "CONTROLLERS")]
     source_controllers: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Selection {
-    /// Regular expression for the whole names of the topics to copy (default: all)
+    /// Copy only topics whose whole name matches this regular expression (default: all topics)
     #[arg(long, value_name = "PATTERN")]
     pub(super) topics: Option<String>,
     /// Copy all ACLs, quotas and users, and not only the ACLs of the copied topics. The source's

@@ -19,9 +19,9 @@ use crate::{
 };
 
 const EXAMPLES: &str = "\
-AGE is that of the last consistent cut, to which a forced promotion would return. Some
-partitions can be further. Exit code 1 means
-that a mirror has a problem, or has not caught up within the time of --wait.
+AGE is the age of the last consistent cut: the offsets to which `promote --force` would truncate the
+copy, so that no transaction is half copied. Single partitions may have been copied further.
+The exit code is 1 if a mirror has a problem, or has not caught up within the time of --wait.
 
 Examples:
   ottla mirror status
@@ -36,7 +36,7 @@ pub(super) const METADATA_DELAY: Duration = Duration::from_secs(3);
 pub(super) struct StatusArguments {
     /// Show only this mirror, with its topics
     name: Option<String>,
-    /// Wait until all that the source has now is copied, for at most this long (default: 1h)
+    /// Wait until the source's current records have been copied, for at most this long (default: 1h)
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "1h", value_parser = parse_duration)]
     wait: Option<Duration>,
 }

@@ -24,9 +24,9 @@ pub(super) const SCRIPT: Script = Script {
     options: "\
 bootstrap-server <HOSTS> | The brokers to connect to.
 command-config [FILE] | Client properties, such as those for TLS and SASL.
-list | List the ACLs of the resources, or all.
+list | List the ACLs of the given resources, or all ACLs.
 add | Add ACLs.
-remove | Remove ACLs; without a principal, all of the resources.
+remove | Remove ACLs; without a principal, remove all ACLs of the given resources.
 force | Remove without asking.
 topic <TOPIC>... | A topic, or * for all.
 group <GROUP>... | A group, or * for all.
@@ -37,8 +37,8 @@ user-principal <PRINCIPAL>... | A user as a resource.
 resource-pattern-type <TYPE> | literal (the default) or prefixed; to list or remove, also any or match.
 allow-principal <PRINCIPAL>... | A principal to allow, such as User:alice.
 deny-principal <PRINCIPAL>... | A principal to deny.
-allow-host <HOST>... | An address from which to allow; by default all.
-deny-host <HOST>... | An address from which to deny; by default all.
+allow-host <HOST>... | A client address to allow; by default all addresses.
+deny-host <HOST>... | A client address to deny; by default all addresses.
 operation <OPERATION>... | An operation such as Read or DescribeConfigs; by default All.
 producer | The operations that a producer needs.
 idempotent | With --producer, also IdempotentWrite on the cluster.

@@ -46,7 +46,7 @@ formatter-property,property <KEY=VALUE>... | print.timestamp, print.partition, p
 formatter-config <FILE> | A file with formatter properties.
 formatter <CLASS> | Only Kafka's DefaultMessageFormatter.
 key-deserializer <CLASS> | Kafka's deserializer for strings, UUIDs, booleans, numbers or byte arrays.
-value-deserializer <CLASS> | The same for values.
+value-deserializer <CLASS> | Like --key-deserializer, for values.
 skip-message-on-error | Skip a record that cannot be deserialized, instead of exiting.
 enable-systest-events | Not supported.
 ",

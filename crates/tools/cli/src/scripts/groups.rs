@@ -37,7 +37,7 @@ offsets | Describe offsets and lag, which is the default.
 members | Describe the members.
 state [STATES] | Describe the state. With --list, show it, and list only groups in these states.
 type [TYPES] | With --list, show the type, and list only groups of these types.
-verbose | Describe more.
+verbose | With --describe, show additional columns, such as epochs.
 dry-run | Only show the new offsets, which is the default.
 execute | Commit the new offsets.
 export | Print the new offsets as CSV.

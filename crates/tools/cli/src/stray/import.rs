@@ -31,7 +31,7 @@ pub(super) struct ImportArguments {
     /// Import under another topic name
     #[arg(long = "as", value_name = "TOPIC")]
     name: Option<String>,
-    /// The topic's partition count afterwards; new partitions without a stray start empty
+    /// The topic's partition count after the import; new partitions without a stray start empty
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partition_count: Option<i32>,
     /// Replication factor of a new topic (default: the broker's)

@@ -30,7 +30,7 @@ pub(crate) struct AlterArguments {
     #[arg(long, short = 'p', group = "change", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// New replication factor, which the balancer brings about (Ottla only)
+    /// New replication factor; the balancer then adds or removes replicas (Ottla only)
     #[arg(long, short = 'r', group = "change", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,

@@ -20,15 +20,15 @@ Examples:
   ottla topic list --deleted
   ottla topic list --topic 'orders-*' --exclude-internal
   ottla topic list --under-replicated -o json
-      exits with code 3 if no topic is under-replicated, and 1 if that is unknown;
-      to gate a restart, use `ottla cluster health`";
+      exits with code 3 if no topic is under-replicated, and with 1 if the metadata may be stale;
+      to check whether a node can be restarted, use `ottla cluster health`";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ListArguments {
     #[command(flatten)]
     filters: Filters,
-    /// List the deleted topics that can be undeleted instead
+    /// List only deleted topics that can still be undeleted
     #[arg(long, conflicts_with = "Filters")]
     deleted: bool,
 }

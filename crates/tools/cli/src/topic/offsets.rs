@@ -53,7 +53,7 @@ enum Spec {
     MaxTimestamp,
     /// The first offset on the leader's disk
     EarliestLocal,
-    /// The last offset in the bucket
+    /// The last offset in tiered storage
     LatestTiered,
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct AbortArguments {
     /// First offset of the hanging transaction
     #[arg(long, value_name = "OFFSET", requires = "partition")]
     start_offset: Option<i64>,
-    /// Do not check that the transaction is hanging; it may then still commit on other partitions
+    /// Abort even if the transaction is not hanging; the transaction may then still commit on its other partitions
     #[arg(long, requires = "partition")]
     force: bool,
     #[command(flatten)]
