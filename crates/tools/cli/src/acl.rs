@@ -86,7 +86,7 @@ struct Rules {
 
 fn parse_host(text: &str) -> Result<String, String> {
     if text.contains('/') {
-        return Ok(text.to_owned()); // The broker checks a range.
+        return Ok(text.to_owned()); // The broker validates a CIDR range.
     }
     let host: IpAddr = text.parse().map_err(|error| format!("{error}"))?;
     Ok(match host.to_canonical() {
@@ -166,13 +166,14 @@ async fn list(session: &Session, principal: Option<String>, resources: &Resource
             PatternType::Literal => [name, "*"].contains(&acl.resource_name.as_str()),
             PatternType::Prefixed => name.starts_with(&acl.resource_name),
         };
-        principal
+        let matches_principal = principal
             .as_deref()
-            .is_none_or(|principal| [principal, "User:*"].contains(&acl.principal.as_str()))
-            && (resources.is_empty()
-                || resources
-                    .iter()
-                    .any(|resource| resource.kind == acl.resource_type && covers(resource.name)))
+            .is_none_or(|principal| [principal, "User:*"].contains(&acl.principal.as_str()));
+        let matches_resource = resources.is_empty()
+            || resources
+                .iter()
+                .any(|resource| resource.kind == acl.resource_type && covers(resource.name));
+        matches_principal && matches_resource
     });
     acls.sort();
     if session.format == Format::Json {

@@ -1,6 +1,7 @@
 //! `ottla backup`: lists and verifies restore points, and restores a topic.
 //!
-//! The binary supplies the function that reads a bucket, because that needs the server's crates.
+//! The binary supplies the function that reads a bucket ([`ReadBucket`]), because reading needs the
+//! server's crates and this crate does not depend on them.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -85,28 +86,30 @@ struct RestoreArguments {
     wait: bool,
 }
 
-/// Reads a bucket, and blocks meanwhile. An error must hold no credentials.
+/// A blocking function that reads the restore points in a bucket. Its error is printed, so the
+/// error must not contain credentials.
 pub type ReadBucket =
     fn(&BucketArguments, Reading) -> Result<BucketReport, Box<dyn std::error::Error + Send + Sync>>;
 
 /// How much of a bucket a backup command reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
-    /// Reports all points.
+    /// Lists all restore points, without reading their records.
     List,
-    /// Reports the newest complete point, and checks its records.
+    /// Downloads the newest complete restore point and verifies its records.
     Verify,
 }
 
 /// The restore points that were found in a bucket, and the problems that reading them revealed.
 #[derive(Debug, Default)]
 pub struct BucketReport {
-    /// Oldest first.
+    /// The restore points, oldest first.
     pub points: Vec<RestorePoint>,
-    /// The topics of the last point that must erase records sooner than points expire.
+    /// The topics in the newest restore point whose `retention.ms` or `max.compaction.lag.ms` is
+    /// shorter than the backup's retention, so that the backup keeps records they have deleted.
     pub erasure_conflicts: Vec<String>,
     pub verified_bytes: u64,
-    /// Each names an object that cannot be read.
+    /// One message for each object in the bucket that cannot be read.
     pub errors: Vec<String>,
 }
 
@@ -135,7 +138,7 @@ pub(crate) async fn run(arguments: BackupArguments, read: ReadBucket) -> Outcome
         Reading::List => show_list(&report, arguments.common.output),
         Reading::Verify => show_verified(&report, arguments.common.output),
     };
-    // A closed pipe counts as success, and must not replace a negative verdict.
+    // If stdout is a closed pipe, `shown` has exit code 0. Return it only if there are no errors.
     if report.errors.is_empty() {
         return shown;
     }
@@ -208,7 +211,7 @@ async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outco
     let begun = session.admin.restore_topic(source, target, arguments.time);
     let begun = begun.await?;
     let time = show_timestamp(begun.point_time_ms);
-    let mut lacking = Vec::from_iter(
+    let mut offset_errors = Vec::from_iter(
         begun
             .groups_error
             .iter()
@@ -223,7 +226,7 @@ async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outco
                 rows.iter()
                     .map(|row| format!("{target}-{} at {}", row.partition, row.offset)),
             );
-            lacking.push(format!(
+            offset_errors.push(format!(
                 "cannot set the offsets of group {}, which may have members ({error}): {}. Stop them, and use `ottla group reset-offsets --to-offset`",
                 rows[0].group.as_str(),
                 offsets.join(", ")
@@ -238,9 +241,9 @@ async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outco
     eprintln!(
         "ottla: {target} has no retention: set retention.ms and retention.bytes when its records may expire"
     );
-    lacking
-        .iter()
-        .for_each(|line| eprintln!("ottla: {}", one_line(line)));
+    for error in &offset_errors {
+        eprintln!("ottla: {}", one_line(error));
+    }
     let state = if arguments.wait {
         wait_for_download(session, target).await?;
         "restored"
@@ -249,7 +252,7 @@ async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outco
     };
     let mut report = Report::new(session.format);
     let done = format!("{state} from the point of {time}");
-    if !lacking.is_empty() {
+    if !offset_errors.is_empty() {
         return Err(Failure::failed(format!(
             "{target}: {done}, but without the offsets of some groups"
         )));

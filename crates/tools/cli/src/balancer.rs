@@ -16,12 +16,14 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a wait outlasts blocked partitions or a silent cluster, since a restart causes both.
+/// How long `--wait` tolerates blocked partitions or an unresponsive cluster before it fails. A
+/// broker restart causes both for a short time.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The number of partitions that a table lists.
+/// Maximum number of partitions to print in a table or an error report.
 const ROWS_MAX: usize = 50;
 
-/// Fails if a partition in `scope` is blocked. With `wait`, returns only when none is left to move.
+/// Returns the balancer's status for `scope`, and fails if a partition there cannot move. With
+/// `wait`, polls until no partition in `scope` is left to move.
 pub(crate) async fn follow(
     session: &Session,
     scope: BalancerScope<'_>,
@@ -47,8 +49,11 @@ pub(crate) async fn follow(
             Err(error) if is_overdue => return Err(error.into()),
             Err(_) => continue,
         }
-        let is_held = status.waiting.is_some() && matches!(scope, BalancerScope::Cluster);
-        if status.moving > 0 || (status.blocked == 0 && !(is_held && status.planned > 0)) {
+        let is_load_balancing_delayed = status.waiting.is_some()
+            && matches!(scope, BalancerScope::Cluster)
+            && status.planned > 0;
+        let is_stuck = status.moving <= 0 && (status.blocked != 0 || is_load_balancing_delayed);
+        if !is_stuck {
             progressed_at = Instant::now();
         } else if is_overdue {
             check(&status)?;
@@ -59,7 +64,7 @@ pub(crate) async fn follow(
     Ok(status)
 }
 
-/// Names each blocked partition, and fails if there is one.
+/// Prints why each blocked partition cannot move, and fails if any partition is blocked.
 fn check(status: &BalancerStatus) -> Outcome {
     if status.blocked == 0 {
         return Ok(());

@@ -69,9 +69,10 @@ The exit code is 1 if any record failed. Ctrl-C prints the results so far and ex
 const IN_FLIGHT_AT_RATE: usize = 1_000_000;
 const IN_FLIGHT: usize = 50_000;
 const LINGER: Duration = Duration::from_millis(5);
-/// The highest in-flight limit of a replay connection, which the client's send queue can hold.
+/// Maximum `--in-flight` for the replay workload. A connection's send queue must have space for this
+/// many requests.
 const REPLAY_IN_FLIGHT_MAX: usize = 1_000;
-/// The default of `socket.request.max.bytes`.
+/// Maximum size of a replay request: the brokers' default `socket.request.max.bytes`.
 const REPLAY_BYTES_MAX: usize = 100 << 20;
 /// Bytes written across all replicas to prefill the topic of a consume benchmark.
 const FILL_BYTES: u64 = 1 << 30;
@@ -384,7 +385,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_without_an_effect_are_refused() {
+    fn options_that_do_not_apply_to_the_workload_are_refused() {
         let check = |line: &str| {
             let command = BenchArguments::augment_args(clap::Command::new("bench"));
             let matches = command

@@ -146,16 +146,13 @@ fn warn_of_last_in_rack(status: &BalancerStatus, broker: BrokerId) {
     let Some(rack) = own.and_then(|row| row.rack.as_ref()) else {
         return;
     };
-    let mut mates = status
+    let mut same_rack = status
         .brokers
         .iter()
         .filter(|row| row.rack.as_ref() == Some(rack));
     let leaving = [BrokerCondition::Decommissioning, BrokerCondition::Lost];
-    if mates.all(|mate| {
-        leaving
-            .iter()
-            .any(|condition| condition.is_in(&mate.conditions))
-    }) {
+    let is_leaving = |conditions| leaving.iter().any(|condition| condition.is_in(conditions));
+    if same_rack.all(|row| is_leaving(&row.conditions)) {
         let rack = crate::text::one_line(rack);
         eprintln!(
             "ottla: warning: no broker stays in rack {rack}, so replicas may have to share a rack"

@@ -51,7 +51,8 @@ async fn execute(arguments: &ChaosArguments) -> Outcome<Verdict> {
     let plan = plan(arguments)?;
     plan.check().map_err(|error| Failure::usage(error.0))?;
     if let Some(file) = arguments.compose.as_ref().filter(|_| plan.wipes()) {
-        // Several projects can share a file, and the running one may not be the one that is meant.
+        // Several compose projects can use the same file. Require the project's name, so that a
+        // wipe cannot erase the disks of the wrong project.
         let project = arguments.project_name.as_ref().ok_or_else(|| {
             Failure::usage("a wipe needs --project-name; `docker compose ls` lists the projects")
         })?;
@@ -64,13 +65,12 @@ async fn execute(arguments: &ChaosArguments) -> Outcome<Verdict> {
     let mut hangup = signal(SignalKind::hangup())?;
     let (sender, interrupts) = watch::channel(0);
 
-    let (server, service) = if arguments.serve {
-        Some(Server::bind().await?)
-    } else {
-        None
-    }
-    .unzip();
+    let mut server = None;
+    let mut service = None;
     if arguments.serve {
+        let (bound, calls) = Server::bind().await?;
+        server = Some(bound);
+        service = Some(calls);
         interrupt_when_input_ends(sender.clone());
     }
     let hooks = Hooks {
@@ -121,7 +121,8 @@ async fn run_and_shrink(
     Ok(outcome)
 }
 
-/// Saves a run's files and returns its summary, which it prints unless the standard output is for JSON.
+/// Saves a run's report files and returns its text summary. Also prints the summary, unless standard
+/// output is reserved for JSON.
 fn report(arguments: &ChaosArguments, path: &Path, outcome: &ottla_chaos::Outcome) -> String {
     let next_steps = files::save_run(arguments, path, outcome);
     let text = summary::text(outcome, &next_steps);
@@ -133,7 +134,8 @@ fn report(arguments: &ChaosArguments, path: &Path, outcome: &ottla_chaos::Outcom
     text
 }
 
-/// Returns the worst verdict. A seed that cannot run, or is interrupted, is the last.
+/// Runs each seed of `--seeds`, and returns the worst verdict. Stops early if a run cannot start or
+/// is interrupted.
 async fn run_seeds(
     arguments: &ChaosArguments,
     mut plan: Plan,
@@ -185,13 +187,14 @@ async fn run_seeds(
     }
 }
 
-/// Ends the run without its checks once a test that has started it through a pipe is gone.
+/// If standard input is a pipe, ends the run without its checks when the pipe closes. The cluster of
+/// `--serve` then does not outlive the test process that started it.
 fn interrupt_when_input_ends(interrupts: watch::Sender<u32>) {
-    // Node.js gives a child process a socket where others give it a pipe.
+    // Node.js connects a child's standard input through a socket instead of a pipe.
     let is_pipe =
         |input: fs::Metadata| input.file_type().is_fifo() || input.file_type().is_socket();
     if fs::metadata("/proc/self/fd/0").is_ok_and(is_pipe) {
-        // A thread of its own, because the read cannot be cancelled.
+        // Read on a separate thread, because a blocking read cannot be cancelled.
         std::thread::spawn(move || {
             let _ = io::copy(&mut io::stdin(), &mut io::sink());
             interrupts.send_replace(2);
@@ -199,15 +202,17 @@ fn interrupt_when_input_ends(interrupts: watch::Sender<u32>) {
     }
 }
 
-/// Returns whether `nohup` started this process, as long as SIGHUP has no handler (proc_pid_status(5)).
+/// Returns whether this process ignores SIGHUP, as under `nohup` (`SigIgn` in proc_pid_status(5)).
+/// Call this before installing a SIGHUP handler, which clears that flag.
 fn ignores_hangup() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.is_some_and(|mask| u128::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1))
 }
 
-/// Writes a report without a verdict, so that a run which is killed leaves no earlier one that
-/// passed. It also fails now, instead of after a long run, if the file cannot be written.
+/// Overwrites the report file with a report that has no verdict. If this run is killed, the passing
+/// report of an earlier run is then not mistaken for its result. An unwritable path also fails here,
+/// before the long run starts.
 fn replace_earlier_report(arguments: &ChaosArguments) -> Outcome {
     let (path, report) = match arguments.seeds {
         Some(_) => (
@@ -233,7 +238,7 @@ fn unfinished(seed: Option<u64>) -> ottla_chaos::Outcome {
     ottla_chaos::Outcome::not_run(seed, ChaosError("the run did not finish".to_owned()))
 }
 
-/// Returns an outcome without a verdict, and its summary, for each seed of `--seeds`.
+/// Returns a placeholder outcome ("did not finish") and its text summary for each seed of `--seeds`.
 fn unfinished_runs(arguments: &ChaosArguments) -> Vec<(ottla_chaos::Outcome, String)> {
     let run = |index| {
         let outcome = unfinished(Some(arguments.seed.unwrap_or(1).wrapping_add(index)));

@@ -83,7 +83,8 @@ enum ClusterCommand {
 
 pub(crate) async fn run(arguments: ClusterArguments) -> Outcome {
     let session = match arguments.command {
-        // A cluster that does not respond is a result of this command, and may be worth the wait.
+        // `health` does not connect first: it reports an unreachable cluster as unhealthy, and with
+        // `--wait` it keeps retrying.
         ClusterCommand::Health(_) => {
             Session::unconnected(&arguments.common.connection, arguments.common.output)?
         }

@@ -10,7 +10,7 @@ use crate::{
     items::parse_pair,
 };
 
-/// The options that give client properties.
+/// The `--command-config` and `-X` options, which supply Kafka client properties.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct CommandConfig {
     /// Kafka client properties file with TLS and SASL settings
@@ -34,7 +34,8 @@ pub(crate) struct CommandConfig {
 }
 
 impl CommandConfig {
-    /// Reads the file and the key stores that it names. Without a file, the protocol is plaintext.
+    /// Reads the properties and the key stores that they name. Without any properties, the security
+    /// protocol is PLAINTEXT.
     pub(crate) fn load(&self) -> Outcome<(Properties, ClientSecurity)> {
         let path = self.command_config.as_ref();
         if path.is_none() && self.client_property.is_empty() {

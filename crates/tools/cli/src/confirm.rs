@@ -1,9 +1,9 @@
-//! The question that a destructive command asks first, and `--yes`.
+//! The confirmation prompt of destructive commands, and the `--yes` option that skips it.
 //!
-//! At a terminal, the command says what will be lost and waits for an answer. Without one it never
-//! reads standard input: it goes ahead if the loss can be undone or an option such as `--unclean`
-//! names it, and otherwise fails unless `--yes` is given. A command that is a dry run without
-//! `--execute` does not ask.
+//! At a terminal, a command says what will be lost and waits for an answer. Without a terminal, it
+//! never reads standard input. It then proceeds if the loss can be undone, or if the user accepted
+//! the loss with an option such as `--unclean`; otherwise it fails unless `--yes` is given. A command
+//! that only does a dry run unless `--execute` is given never asks.
 
 use std::io::{self, IsTerminal};
 
@@ -27,10 +27,11 @@ impl Confirm {
         self.yes
     }
 
-    /// Asks at a terminal, and goes ahead without one. `action` completes "This will ...".
+    /// Asks for confirmation at a terminal, and succeeds without asking if there is no terminal.
+    /// `action` completes the sentence "This will ...".
     ///
     /// # Errors
-    /// The answer is not yes (exit code 1).
+    /// Fails with exit code 1 if the answer is not yes.
     pub(crate) fn ask(self, action: &str) -> Outcome {
         if self.yes || !is_interactive() {
             return Ok(());
@@ -44,7 +45,7 @@ impl Confirm {
         }
     }
 
-    /// Like [`Confirm::ask`], for records or offsets that would be lost for good.
+    /// Like [`Confirm::ask`], for records or offsets that would be lost permanently.
     ///
     /// # Errors
     /// Also fails if there is neither a terminal nor `--yes` (exit code 2).
@@ -57,7 +58,7 @@ impl Confirm {
     }
 }
 
-/// Whether a person can both see the question and answer it.
+/// Returns whether a person can see a prompt on standard error and answer it on standard input.
 fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }

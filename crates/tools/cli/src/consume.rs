@@ -233,18 +233,23 @@ struct ConsumeLoop {
 impl ConsumeLoop {
     async fn all(&mut self) -> Outcome {
         let mut bytes = Vec::new();
-        let mut moved = (Instant::now(), self.reader.consumer.positions());
+        let mut advanced_at = Instant::now();
+        let mut last_positions = self.reader.consumer.positions();
         while !self.is_done() {
             let polled = self.reader.poll().await?;
             self.print(&polled, &mut bytes).await?;
             let is_all_printed = self.remaining != Some(0);
             self.reader.finish_poll(&polled, is_all_printed).await?;
-            // Records are known to exist before the end, so silence means that a broker is failing.
+            // With `--until-end`, the remaining records are known to exist. If no position advances
+            // for `--timeout`, a broker must be failing.
             if self.arguments.until_end {
                 let positions = self.reader.consumer.positions();
-                if positions != moved.1 || self.reader.consumer.assignment().is_empty() {
-                    moved = (Instant::now(), positions);
-                } else if moved.0.elapsed() > self.arguments.connection.timeout && !self.is_done() {
+                if positions != last_positions || self.reader.consumer.assignment().is_empty() {
+                    advanced_at = Instant::now();
+                    last_positions = positions;
+                } else if advanced_at.elapsed() > self.arguments.connection.timeout
+                    && !self.is_done()
+                {
                     return Err(
                         Failure::failed("timed out before the end of all partitions")
                             .hint("`ottla cluster health` shows whether their leaders are up"),

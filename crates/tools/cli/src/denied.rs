@@ -1,38 +1,45 @@
 //! Explains an authorization failure: which operation on which resource the command needs.
 //!
-//! A broker's error code names only the kind of resource, so the rest comes from the command line.
+//! A broker's error code names only the kind of resource, so the resource's name and the needed
+//! operation are derived from the command line.
 
 use clap::ArgMatches;
 use ottla_client::ErrorCode;
 
 use crate::failure::Failure;
 
-/// For each error code: the option of `ottla acl add`, the ids of the arguments that may name the
-/// resource, and the operation by the beginning of the command. Other commands need `describe`.
-type Needs = (
-    ErrorCode,
-    &'static str,
-    &'static str,
-    &'static [(&'static str, &'static str)],
-);
+/// How to derive the missing ACL from one authorization error code.
+struct Needs {
+    code: ErrorCode,
+    /// The resource type, spelled as the option of `ottla acl add`.
+    kind: &'static str,
+    /// The space-separated clap ids of the arguments that may name the resource.
+    ids: &'static str,
+    /// Pairs of a command prefix and the operations that such commands need. The first match wins,
+    /// and commands without a match need `describe`.
+    operations: &'static [(&'static str, &'static str)],
+}
 
 #[rustfmt::skip]
 const NEEDS: [Needs; 4] = [
-    (ErrorCode::TopicAuthorizationFailed, "topic", "topic topics names name slices resource", &[
+    Needs { code: ErrorCode::TopicAuthorizationFailed, kind: "topic",
+        ids: "topic topics names name slices resource", operations: &[
         ("produce", "write"), ("consume", "read"), ("bench", "all"), ("group reset", "read"),
         ("group delete-offsets", "read"), ("topic create", "create"), ("topic undelete", "create"),
         ("topic delete", "delete"), ("topic purge", "delete"), ("topic alter", "alter"),
         ("topic", "describe,describe_configs"), ("config describe", "describe_configs"),
         ("config", "alter_configs"), ("transaction", "read"),
-    ]),
-    (ErrorCode::GroupAuthorizationFailed, "group", "group groups resource", &[
+    ]},
+    Needs { code: ErrorCode::GroupAuthorizationFailed, kind: "group",
+        ids: "group groups resource", operations: &[
         ("consume", "read"), ("bench", "read"), ("group reset", "read"), ("group remove", "read"),
         ("group delete", "delete"), ("config describe", "describe_configs"), ("config", "alter_configs"),
-    ]),
-    (ErrorCode::TransactionalIdAuthorizationFailed, "transactional-id", "transactional_id id", &[
+    ]},
+    Needs { code: ErrorCode::TransactionalIdAuthorizationFailed, kind: "transactional-id",
+        ids: "transactional_id id", operations: &[
         ("produce", "write"), ("bench", "write"), ("transaction abort", "write"),
-    ]),
-    (ErrorCode::ClusterAuthorizationFailed, "cluster", "", &[
+    ]},
+    Needs { code: ErrorCode::ClusterAuthorizationFailed, kind: "cluster", ids: "", operations: &[
         ("produce", "idempotent_write"), ("acl add", "alter"), ("acl delete", "alter"),
         ("user set", "alter"), ("user delete", "alter"), ("quota list", "describe_configs"),
         ("quota", "alter_configs"), ("config describe", "describe_configs"),
@@ -45,18 +52,26 @@ const NEEDS: [Needs; 4] = [
         ("cluster balance resume", "alter_configs"), ("cluster balance", "alter"),
         ("backup", "alter"), ("mirror status", "describe"), ("mirror promote", "describe,alter"),
         ("mirror delete", "describe,alter"), ("mirror", "alter"),
-    ]),
+    ]},
 ];
 
-/// Adds the ACL that would allow the command to a failure whose message has a denial's error code.
+/// If the message of `failure` contains an authorization error code, adds a hint with the
+/// `ottla acl add` command that would allow the denied command.
 pub(crate) fn explain(failure: Failure, mut matches: &ArgMatches) -> Failure {
-    // Later in the message of a mirror command, a denial is the source's.
+    // For `ottla mirror`, an error code in the middle of the message was returned by the source
+    // cluster, so an ACL on this cluster would not help.
     let has_source = matches.subcommand_name() == Some("mirror");
     let is_reported = |needs: &&Needs| {
-        let position = failure.message.find(&needs.0.to_string());
+        let position = failure.message.find(&needs.code.to_string());
         position.is_some_and(|position| position == 0 || !has_source)
     };
-    let Some((_, kind, ids, operations)) = NEEDS.iter().find(is_reported) else {
+    let Some(Needs {
+        kind,
+        ids,
+        operations,
+        ..
+    }) = NEEDS.iter().find(is_reported)
+    else {
         return failure;
     };
     let mut path = String::new();
@@ -76,7 +91,7 @@ pub(crate) fn explain(failure: Failure, mut matches: &ArgMatches) -> Failure {
         if *kind == "topic" && value.starts_with("group/") {
             return failure.hint("naming a dead-letter topic needs WRITE on that topic");
         }
-        // `topic/NAME` in config commands, and `NAME:PARTITIONS` for topics.
+        // Extract NAME from `topic/NAME` (config commands) or `NAME:PARTITIONS` (topic commands).
         let name = value.strip_prefix(&format!("{kind}/")).unwrap_or(value);
         let name = name
             .split(|c| c == ':' && *kind == "topic")

@@ -9,7 +9,7 @@ use ottla_client::{AdminError, BrokerError, ErrorCode, RequestError, Transaction
 pub(crate) enum Exit {
     Failed,
     Usage,
-    /// A test neither passed nor failed.
+    /// A run of `ottla chaos` neither passed nor failed, for example because it could not start.
     NoVerdict,
     /// A named resource does not exist, or a filter matched nothing.
     NotFound,

@@ -30,7 +30,7 @@ impl FromStr for TopicSlice {
     }
 }
 
-/// Formats slices as they are typed, separated by spaces.
+/// Formats `slices` in command-line syntax, such as `orders:0,1 payments`.
 pub(crate) fn show_slices(slices: &[TopicSlice]) -> String {
     let show = |slice: &TopicSlice| match &slice.partitions {
         None => slice.topic.clone(),
@@ -120,7 +120,7 @@ pub(crate) fn parse_config(text: &str) -> Result<(String, String), String> {
     Ok((key, converted.map_or(value, |number| number.to_string())))
 }
 
-/// Parses a number of bytes, which may have a unit as in a config.
+/// Parses a number of bytes, which may have a unit, such as `50MiB`.
 pub(crate) fn parse_bytes(text: &str) -> Result<i64, String> {
     let (_, number) = parse_config(&format!("bytes={text}"))?;
     let bytes = number.parse().ok().filter(|bytes| *bytes >= 0);
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slices_name_all_partitions_or_some() {
+    fn a_topic_argument_selects_all_partitions_or_the_listed_ones() {
         let slice = |text: &str| text.parse::<TopicSlice>();
         assert_eq!(slice("t").unwrap().partitions, None);
         assert_eq!(slice("t:0,2").unwrap().partitions, Some(vec![0, 2]));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn placements_name_a_partition_and_its_replicas() {
+    fn a_placement_argument_is_parsed_into_a_partition_and_its_replicas() {
         let (partition, replicas) = parse_placement("a.b:3=2,1").unwrap();
         assert_eq!(partition, TopicPartition::new("a.b", 3));
         assert_eq!(replicas, [BrokerId(2), BrokerId(1)]);

@@ -1,4 +1,5 @@
-//! Warns the readers of segment files that the journal may have newer records.
+//! Warns users of `dump-log` and `scrub` that the newest records may be only in the journal (the
+//! per-disk write-ahead log), and not yet in the segment files.
 
 use std::{collections::BTreeSet, fs, path::Path};
 

@@ -45,7 +45,7 @@ Examples:
   ottla mirror pause old
   ottla mirror resume old";
 
-/// What a request gets beyond `--timeout` if the broker inspects the source.
+/// Time added to `--timeout` for requests that make a broker inspect the source cluster.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Arguments of `ottla mirror`.
@@ -124,7 +124,7 @@ struct Options {
 }
 
 pub(crate) async fn run(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
-    // A message may quote the source, which is not trusted.
+    // Escape control characters, because an error may quote the untrusted source cluster.
     execute(arguments, survey).await.map_err(|failure| Failure {
         message: one_line(&failure.message),
         ..failure
@@ -150,10 +150,11 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
             options,
             topics: None,
             all_access: false,
-        } if options.source.is_empty() && options.throttle.is_none() => Err(Failure::usage(
-            "nothing to change",
-        )
-        .hint("use --source, --source-config, --source-controllers, --topics, --all-access or --throttle")),
+        } if options.source.is_empty() && options.throttle.is_none() => {
+            let hint = "use --source, --source-config, --source-controllers, --topics, \
+                        --all-access or --throttle";
+            Err(Failure::usage("nothing to change").hint(hint))
+        }
         MirrorCommand::Alter {
             options,
             topics,
@@ -185,7 +186,7 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
         MirrorCommand::Promote(options) => promote::run(&open().await?, &options).await,
         MirrorCommand::Delete { mirror, confirm } => {
             let session = open().await?;
-let name = &mirror.name;
+            let name = &mirror.name;
             let found = status::find(&session, name).await?;
             if found.state.parse() != Ok(MirrorStage::Promoted) {
                 confirm.require(&format!(
@@ -208,7 +209,7 @@ fn request(name: &str, action: MirrorAction) -> MirrorRequest {
         .with_action(action.name().into())
 }
 
-/// Sends `request` with the options that are given.
+/// Adds the source and throttle from `options` to a create or alter `request`, and sends it.
 async fn configure(
     common: &Common,
     options: &Options,

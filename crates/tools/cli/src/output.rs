@@ -24,7 +24,8 @@ pub(crate) fn print_json(value: &impl Serialize) -> Outcome {
     print(&json_line(&text))
 }
 
-/// Ends JSON with a newline, and escapes the control characters that JSON allows but terminals obey.
+/// Appends a newline to `json`, and escapes U+007F to U+009F. JSON allows these control characters
+/// unescaped, but a terminal would interpret them.
 pub(crate) fn json_line(json: &str) -> String {
     let mut line = String::with_capacity(json.len() + 1);
     for character in json.chars() {

@@ -74,7 +74,8 @@ enum QuorumCommand {
     Recover(RecoverArguments),
 }
 
-/// Arguments of `ottla quorum recover`, which needs the server's crates and so runs outside this one.
+/// Arguments of `ottla quorum recover`, which the binary runs itself, because recovery needs the
+/// server's crates.
 #[derive(Debug, Args)]
 pub struct RecoverArguments {
     /// The controller's properties file
@@ -127,10 +128,10 @@ async fn add(session: &Session, Voter { id, host, port }: Voter) -> Outcome {
         port,
     };
     let observer = quorum.observers.iter().find(|replica| replica.id == id);
-    // Kafka needs the directory id. Ottla lists a combined node that is not a member yet with its
-    // broker's, which it accepts too.
+    // Kafka requires the new voter's directory id. If the node is also a broker and not yet in the
+    // quorum, Ottla lists it as an observer with the broker's directory id, and accepts that id.
     let directory_id = observer.and_then(|replica| replica.directory_id);
-    // Let the broker time out first, so that its explanation arrives.
+    // Give the broker a shorter timeout than the client's, so that its error message arrives in time.
     let timeout = session.timeout.mul_f64(0.9);
     let added = session
         .admin

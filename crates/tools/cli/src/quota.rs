@@ -76,7 +76,7 @@ struct Entity {
 
 impl Entity {
     fn into_entity(self) -> QuotaEntity {
-        // Quotas name a user without the principal type that ACLs have.
+        // Unlike an ACL, a quota names a user without the `User:` prefix.
         let user = self
             .user
             .map(|name| name.strip_prefix("User:").unwrap_or(&name).to_owned());

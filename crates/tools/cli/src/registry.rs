@@ -36,7 +36,8 @@ pub(crate) struct RegistryUrls {
 pub(crate) struct Registry {
     urls: Vec<String>,
     security: ClientSecurity,
-    /// From `basic.auth.user.info`. Without it, the SASL credentials are sent.
+    /// The `Authorization` header built from `basic.auth.user.info`. If it is `None`, the SASL
+    /// credentials are sent instead.
     authorization: Option<String>,
     timeout: Duration,
 }
@@ -175,7 +176,8 @@ impl Registry {
             .map_err(|error| Failure::failed(one_line(&format!("invalid schema: {error}"))))
     }
 
-    /// Appends the name and text of each transitive reference, after those of its dependencies.
+    /// Appends the name and text of each schema that `definition` references, directly or
+    /// indirectly, to `fetched`. A schema comes after the schemas that it references.
     async fn fetch_references(
         &self,
         referrer: &str,

@@ -253,13 +253,11 @@ async fn delete(registry: &Registry, target: &SubjectVersion, permanent: bool) -
         .version
         .map_or_else(|| subject_path(&target.subject), |_| target.path());
     let mut deleted = registry.call::<Value>("DELETE", &path, "").await;
-    // A permanent deletion must follow a soft one, which may have happened earlier.
-    if permanent
-        && deleted
-            .as_ref()
-            .err()
-            .is_none_or(|failure| failure.exit == Exit::NotFound)
-    {
+    // The registry requires a soft deletion before a permanent deletion. "Not found" may mean that
+    // the soft deletion has already happened.
+    let error = deleted.as_ref().err();
+    let is_soft_deleted = error.is_none_or(|failure| failure.exit == Exit::NotFound);
+    if permanent && is_soft_deleted {
         deleted = registry
             .call("DELETE", &format!("{path}?permanent=true"), "")
             .await;
@@ -280,7 +278,8 @@ fn show(format: Format, document: &Value, lines: impl IntoIterator<Item = String
 }
 
 impl Candidate {
-    /// Without `--normalize`, the subject's config decides.
+    /// Returns the URL query for `--normalize`. Without that option, the subject's config decides
+    /// whether the schema is normalized.
     fn query(&self) -> &'static str {
         if self.normalize { "normalize=true" } else { "" }
     }

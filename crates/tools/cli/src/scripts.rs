@@ -1,9 +1,9 @@
 //! Kafka's everyday scripts, such as `kafka-topics.sh`, with Kafka's options, output and exit codes.
 //!
 //! # Invariants
-//! * An option of Kafka's tool either works or is refused by name.
+//! * Each option of Kafka's tool either works, or fails with an error that names the option.
 //! * A destructive option does no more than in Kafka's tool.
-//! * A change that was not made exits with 1, even where Kafka's tool exits with 0.
+//! * If a requested change was not made, the script exits with 1, even where Kafka's tool exits with 0.
 
 mod acls;
 mod cluster;
@@ -35,7 +35,7 @@ use crate::{
     run::{WORKERS, runtime},
 };
 
-/// `deploy/dist.sh` links these names.
+/// All scripts. `deploy/dist.sh` creates a link to the `ottla` binary under each script's name.
 const SCRIPTS: [&Script; 10] = [
     &topics::SCRIPT,
     &producer::SCRIPT,
@@ -49,8 +49,8 @@ const SCRIPTS: [&Script; 10] = [
     &storage::SCRIPT,
 ];
 
-/// Runs the script that the program's name or else its first argument names, with or without `.sh`.
-/// Returns `None` if neither does.
+/// Runs one of Kafka's scripts if the program's name or its first argument is the script's name, with
+/// or without `.sh`. Returns the exit code, or `None` if the command line names no script.
 #[must_use]
 pub fn run_script(storage: RunStorage) -> Option<ExitCode> {
     let mut words = std::env::args_os();
@@ -68,7 +68,7 @@ pub fn run_script(storage: RunStorage) -> Option<ExitCode> {
         }
         Err(Error::Failed(exception)) => {
             match script.failure_text {
-                // The exit code reports the failure even if this does not.
+                // Ignore a write error, because the exit code still reports the failure.
                 Some(text) => drop(say(&text(&exception))),
                 None => eprintln!("{exception}"),
             }
@@ -101,7 +101,7 @@ fn run(script: &Script, words: Vec<OsString>, storage: RunStorage) -> Result {
         (Syntax::Commands, _) => return Err(Error::usage("Exactly one command is required.")),
         // Tutorials have lines such as `--from-beginning true`, which Kafka's tools accept.
         (Syntax::Options, words) => {
-            // A value may be a password.
+            // Print only the KEY of a KEY=VALUE word, because the value may be a password.
             let keys = words.iter().filter_map(|word| word.split('=').next());
             let keys = Vec::from_iter(keys).join(" ");
             eprintln!("Warning: ignoring what belongs to no option: {keys}");

@@ -28,8 +28,7 @@ impl Session {
         Session::with_format(&common.connection, common.output).await
     }
 
-    /// Connects, and warns if the broker knows its metadata to be stale (guarantee
-    /// `accurate-health`).
+    /// Connects, and warns if the broker reports that its metadata is stale.
     pub(crate) async fn with_format(connection: &Connection, format: Format) -> Outcome<Session> {
         let mut session = Session::unconnected(connection, format)?;
         session.connect().await?;
@@ -44,13 +43,15 @@ impl Session {
         }
     }
 
-    /// Fails unless every live broker responds and confirms its metadata with the quorum. For
-    /// commands whose exit code says that nothing is wrong.
+    /// Fails unless every live broker responds and confirms its metadata with the controller quorum.
+    /// Commands call this before they report that nothing is wrong, such as "no partition is
+    /// under-replicated" (guarantee `accurate-health`).
     pub(crate) async fn require_current(&self) -> Outcome {
         Session::distrust(&self.admin.doubts().await)
     }
 
-    /// Warns if partitions of a coordinator's topic are offline, since no broker lists their state.
+    /// Warns if `topic`, such as `__consumer_offsets`, has offline partitions. A listing then omits
+    /// the groups or transactions that those partitions store.
     pub(crate) async fn warn_if_offline(&self, topic: &str) {
         let metadata = self.admin.describe_topics(Some(&[topic])).await;
         let topics = metadata
@@ -67,7 +68,7 @@ impl Session {
         }
     }
 
-    /// Turns the result of [`Admin::doubts`] into a failure.
+    /// Fails if [`Admin::doubts`] found any broker that is unreachable or has stale metadata.
     pub(crate) fn distrust(doubts: &BTreeMap<BrokerId, (NodeStatus, String)>) -> Outcome {
         if doubts.is_empty() {
             return Ok(());
@@ -81,7 +82,8 @@ impl Session {
         Session::with_config(client_config(connection)?, format)
     }
 
-    /// Does not connect yet. The timeout of a call is the config's request timeout.
+    /// Creates a session without connecting. Each admin call times out after the config's request
+    /// timeout.
     pub(crate) fn with_config(config: ClientConfig, format: Format) -> Outcome<Session> {
         let bootstrap = config.bootstrap.join(",");
         let timeout = config.request_timeout;
@@ -95,7 +97,8 @@ impl Session {
         })
     }
 
-    /// Returns the brokers to ask: those selected, or else all live ones and those that are down.
+    /// Returns the brokers to query, and the brokers that are down. If `selected` is not empty, the
+    /// first list is `selected` and the second is empty.
     pub(crate) async fn brokers(
         &self,
         selected: &[i32],
@@ -217,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brokers_are_hosts_with_ports() {
+    fn bootstrap_addresses_are_parsed_into_host_and_port() {
         let parsed = brokers("a:1, b ,[::1]:3,::1,PLAINTEXT://c:4,", "PLAINTEXT").unwrap();
         assert_eq!(parsed, ["a:1", "b:9092", "[::1]:3", "[::1]:9092", "c:4"]);
         for invalid in ["", ",", ":9092", "a:b", "a:0", "a:99999", "a/b", "u@h:1"] {

@@ -1,4 +1,5 @@
-//! `ottla stray`: list, import and purge logs that are neither assigned nor known to be deleted.
+//! `ottla stray`: lists, imports and purges strays. A stray is a log or a truncated log end that a
+//! broker has set aside, because it cannot be sure that the records may be deleted.
 
 mod import;
 
@@ -139,11 +140,15 @@ impl Selection {
     }
 
     fn matches(&self, stray: &StrayPartition) -> bool {
-        self.topic
+        let matches_name = self
+            .topic
             .as_ref()
-            .is_none_or(|topic| stray.topic == **topic)
-            && (self.topic_id.is_none() || self.topic_id.as_deref() == stray.topic_id.as_deref())
-            && (self.partition.is_empty() || self.partition.contains(&stray.partition))
+            .is_none_or(|topic| stray.topic == **topic);
+        let matches_id =
+            self.topic_id.is_none() || self.topic_id.as_deref() == stray.topic_id.as_deref();
+        let matches_partition =
+            self.partition.is_empty() || self.partition.contains(&stray.partition);
+        matches_name && matches_id && matches_partition
     }
 }
 

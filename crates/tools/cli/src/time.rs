@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn ago_counts_back_from_now() {
+    fn an_age_argument_is_subtracted_from_the_current_time() {
         let now = crate::clock::wall_clock_ms();
         let hour_ago = parse_timestamp_or_age("1h").unwrap();
         assert!((now - 3_600_000 - hour_ago).abs() < 60_000);

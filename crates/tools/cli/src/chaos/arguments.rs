@@ -1,4 +1,4 @@
-//! The options of `ottla chaos`, and the plan that they give.
+//! The options of `ottla chaos`, and their conversion to the [`Plan`] of a run.
 
 use std::{
     ffi::OsString,
@@ -25,7 +25,7 @@ use crate::{
     time::parse_duration,
 };
 
-/// What `-h` ends with. All of it fits on a screen of 24 lines and 80 columns.
+/// The examples of `ottla chaos -h`. The whole `-h` output must fit in 24 lines of 80 columns.
 const SHORT_EXAMPLES: &str = "\
 Examples:
   ottla chaos --feed in --expect in:out:at-least-once:json=id -- ./app
@@ -80,7 +80,7 @@ const FEED_MIB_MAX: u64 = 64;
 #[command(after_help = SHORT_EXAMPLES, mut_args = shorten_help, after_long_help = long_help())]
 #[command(group = ArgGroup::new("started").args(["command", "service"]), group = ArgGroup::new("clients").args(["command", "service", "serve"]))]
 pub struct ChaosArguments {
-    /// How long to inject faults
+    /// Time to inject faults
     ///
     /// Time spent waiting for late output of the application does not count. With 60s or more, the run continues until each of the default application faults has been tried.
     #[arg(long, short = 'd', value_name = "DURATION", default_value = "60s", value_parser = bounded_duration)]
@@ -255,7 +255,7 @@ impl ChaosArguments {
     }
 }
 
-/// Leaves the options that have a heading to `--help`.
+/// Hides an option from `-h` if it has a help heading. `--help` still shows it.
 fn shorten_help(option: Arg) -> Arg {
     let has_heading = option.get_help_heading().is_some();
     option.hide_short_help(has_heading)
@@ -294,8 +294,8 @@ fn parse_topic(text: &str) -> Result<NewTopic, String> {
     }
 }
 
-pub(super) fn plan(arguments: &ChaosArguments) -> Outcome<Plan> {
-    let nodes = match (&arguments.rig, &arguments.compose) {
+fn nodes(arguments: &ChaosArguments) -> Outcome<Nodes> {
+    Ok(match (&arguments.rig, &arguments.compose) {
         (Some(file), _) => Nodes::Rig(Rig::read(file).map_err(|error| Failure::usage(error.0))?),
         (None, Some(file)) => Nodes::Compose {
             file: file.clone(),
@@ -309,7 +309,11 @@ pub(super) fn plan(arguments: &ChaosArguments) -> Outcome<Plan> {
             overrides: arguments.overrides.clone(),
             log_dirs: arguments.log_dirs,
         },
-    };
+    })
+}
+
+pub(super) fn plan(arguments: &ChaosArguments) -> Outcome<Plan> {
+    let nodes = nodes(arguments)?;
     let choice = |text: &String| {
         Choice::parse(text, nodes.kinds())
             .map_err(|error| Failure::usage(error).context("--faults"))

@@ -1,4 +1,4 @@
-//! Saves the report and the scenario of a run, and tells the user how to go on.
+//! Saves the report and the scenario file of a chaos run, and suggests the next command to run.
 
 use std::{
     fs, io,
@@ -9,7 +9,8 @@ use ottla_chaos::{ChaosError, Outcome, Verdict};
 
 use super::arguments::ChaosArguments;
 
-/// Writes the report, and after shrinking the scenario beside it. Returns lines for the user.
+/// Writes the HTML report and, after `--shrink`, the reduced scenario file. Returns lines that tell
+/// the user where the files are and what to run next.
 pub(super) fn save_run(
     arguments: &ChaosArguments,
     report: &Path,
@@ -37,9 +38,10 @@ pub(super) fn save_run(
     lines
 }
 
-/// Returns a path beside the report that no other scenario has, because a test may depend on that one.
+/// Returns a path for `scenario` next to the report. Never picks a file that holds a different
+/// scenario, because the user's tests may depend on that file.
 fn scenario_path(report: &Path, scenario: &str) -> PathBuf {
-    // The report may go to a device.
+    // If the report goes to a device such as /dev/null, use the working directory instead.
     let base = if report.is_file() {
         report
     } else {
@@ -55,7 +57,7 @@ fn scenario_path(report: &Path, scenario: &str) -> PathBuf {
     path
 }
 
-/// Returns a line that says where the file is, or why it is not there.
+/// Writes `content` to `path`. Returns a line for the user with the path or the error.
 pub(super) fn save(what: &str, path: &Path, content: Result<String, ChaosError>) -> String {
     match content
         .map_err(io::Error::other)
@@ -66,7 +68,8 @@ pub(super) fn save(what: &str, path: &Path, content: Result<String, ChaosError>)
     }
 }
 
-/// Returns the command line `words` with `--shrink`, for the one seed that has failed.
+/// Returns the command line `words` with `--shrink` added, and with its seed options replaced by the
+/// `seed` that failed.
 fn shrink_command(mut words: impl Iterator<Item = String>, seed: Option<u64>) -> String {
     let mut options = Vec::new();
     let mut application = Vec::new();
@@ -91,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_for_shrinking_keeps_everything_but_the_other_seeds() {
+    fn the_suggested_shrink_command_keeps_the_options_and_names_only_the_failed_seed() {
         let words =
             shlex::split("ottla chaos --seeds 9 --seed=2 --check 'a b' -- app --seed 1").unwrap();
         assert_eq!(

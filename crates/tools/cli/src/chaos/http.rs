@@ -1,7 +1,8 @@
 //! The HTTP interface of `ottla chaos --serve`.
 //!
 //! # Invariant
-//! It listens on loopback, and acts only on requests with the token of the ready line.
+//! The server listens only on loopback. It acts only on requests that carry the random token which
+//! it printed to standard output at startup.
 
 use std::{
     convert::Infallible,
@@ -33,7 +34,7 @@ use tokio::{
 
 const BODY_BYTES_MAX: usize = 4096;
 const CONNECTIONS_MAX: usize = 256;
-/// The time for a client to send its headers, or to read the verdict.
+/// How long an HTTP client may take to send its headers, or to read the verdict after the run.
 const CLIENT_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) struct Server {
@@ -47,7 +48,8 @@ pub(super) struct Server {
 struct Refusal(StatusCode, String);
 
 impl Server {
-    /// Listens on a free port. The run prints the ready line through the [`Service`].
+    /// Listens on a free port. Once the cluster is up, the run calls the returned [`Service`] to
+    /// print a JSON line with the server's URL, its token and the bootstrap servers.
     pub(super) async fn bind() -> io::Result<(Server, Service)> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let token = uuid::Uuid::new_v4().simple().to_string();
@@ -73,7 +75,7 @@ impl Server {
         ))
     }
 
-    /// Serves requests until `run` has ended and those that wait have its outcome.
+    /// Serves requests until `run` has ended and the pending `/verdict` requests have been answered.
     pub(super) async fn serve<E>(
         &self,
         run: impl Future<Output = Result<ottla_chaos::Outcome, E>>,
@@ -126,7 +128,7 @@ impl Server {
             .headers()
             .get(AUTHORIZATION)
             .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-        // The time to compare hashes with a new key says nothing about the token.
+        // Compare hashes under a fresh random key, so that the comparison's timing leaks no token.
         let key = RandomState::new();
         if given.is_none_or(|given| key.hash_one(given) != key.hash_one(&self.token)) {
             return Err(Refusal(

@@ -1,4 +1,5 @@
-//! Gives a run the registry client of `ottla produce` and `ottla consume`.
+//! Encodes and decodes the records of a chaos run, with the same schema registry client as
+//! `ottla produce` and `ottla consume`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,7 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct Converter {
     registry: Registry,
     decoder: Decoder,
-    /// The id and schema of each topic's values, as of the topic's first record.
+    /// The latest value schema of each topic and its id, looked up once, for the topic's first
+    /// record. `None` if the topic has no subject.
     latest: BTreeMap<String, Option<(i32, Schema)>>,
 }
 

@@ -5,10 +5,11 @@ use ottla_chaos::{Client, Finding, FindingKind, Outcome, Severity, Verdict, seco
 use crate::text::one_line;
 
 const CLIENTS_MAX: usize = 8;
-/// The most lines that are quoted of the output of the application, or of `--check`.
+/// Maximum number of lines to quote from the output of the application or of `--check`.
 const QUOTED_LINES_MAX: usize = 5;
 
-/// `next_steps` says where the files are, and what to run next.
+/// Formats the summary of a run. `next_steps` are lines that say where the report files are and what
+/// to run next.
 pub(super) fn text(outcome: &Outcome, next_steps: &[String]) -> String {
     let mut paragraphs = vec![
         clients(outcome),
@@ -21,7 +22,7 @@ pub(super) fn text(outcome: &Outcome, next_steps: &[String]) -> String {
     let mut text = String::new();
     for lines in paragraphs {
         text.push('\n');
-        // Names come from the application, and must not manipulate the terminal.
+        // Escape control characters, because names from the application could control the terminal.
         text.extend(lines.iter().map(|line| one_line(line) + "\n"));
     }
     text
@@ -63,7 +64,8 @@ fn properties(outcome: &Outcome) -> Vec<String> {
     lines
 }
 
-/// Returns the notes, and all findings but the main one. Harmless findings matter only beside a failure.
+/// Returns the run's notes, and all findings except the main finding. Findings of severity `Note` are
+/// included only if the run failed.
 fn remarks(outcome: &Outcome) -> Vec<String> {
     let mut lines = outcome.notes.clone();
     let has_failed = outcome.main_finding().is_some();

@@ -96,13 +96,14 @@ pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outco
     report.end()
 }
 
-/// Fails if planned moves wait for a maintenance, which only an operator ends.
+/// Fails if planned moves are held up by a broker in maintenance. `--wait` would otherwise wait in
+/// vain, because only an operator can end the maintenance.
 fn check_no_maintenance(status: &BalancerStatus) -> Outcome {
-    let resting = status.brokers.iter().find(|broker| {
+    let in_maintenance = status.brokers.iter().find(|broker| {
         BrokerCondition::Maintenance.is_in(&broker.conditions)
             && !BrokerCondition::Decommissioning.is_in(&broker.conditions)
     });
-    match resting
+    match in_maintenance
         .map(|broker| broker.id)
         .filter(|_| status.planned > 0)
     {
@@ -115,7 +116,7 @@ fn check_no_maintenance(status: &BalancerStatus) -> Outcome {
 }
 
 async fn enable(session: &Session, is_enabled: bool) -> Outcome {
-    // Apache Kafka would store the unknown key.
+    // Check first that the cluster has a balancer. Apache Kafka would accept the unknown config key.
     session
         .admin
         .describe_balancer(BalancerScope::Cluster)

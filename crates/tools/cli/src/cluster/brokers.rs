@@ -141,7 +141,7 @@ struct ReplicaOnDisk {
     partition: i32,
     size_bytes: i64,
     offset_lag: i64,
-    /// Whether this is the copy that a move is filling.
+    /// Whether this is a future replica: the copy that a move between log directories is writing.
     future: bool,
 }
 

@@ -1,8 +1,8 @@
 //! `cluster debug-check`: verifies the replication invariants on a live cluster.
 //!
-//! It uses ordinary Kafka requests with the debugging replica id, which followers also serve, so it
-//! works with any Kafka-compatible cluster. The checks are those of `ottla-invariants`, which the
-//! simulator also uses.
+//! The command uses ordinary Kafka requests with the debugging replica id, which followers also
+//! serve, so it works with any Kafka-compatible cluster. The checks come from `ottla-invariants`,
+//! which the simulator also uses.
 
 mod partition;
 mod reading;
@@ -149,8 +149,9 @@ async fn check(
     }
 }
 
-/// Waits until every broker either responds or has left the metadata, which without a quorum it
-/// never does. A silent one would cost a timeout for each of its replicas.
+/// Waits until every broker in the metadata responds, because an unresponsive broker would cost one
+/// timeout for each of its replicas. Fails at `deadline`: without a controller quorum, a dead broker
+/// is never removed from the metadata.
 async fn await_brokers(session: &Session, deadline: Instant) -> Outcome {
     loop {
         let brokers = session.admin.broker_ids().await?;

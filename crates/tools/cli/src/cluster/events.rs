@@ -22,14 +22,16 @@ use crate::{
     time::{parse_timestamp_or_age, show_timestamp},
 };
 
-/// The least number of events to read, because many may be shown as one.
+/// Minimum number of events to request even with a small `--limit`, because many similar events may
+/// be summarized in one line.
 const READ_MIN: usize = 1_000;
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
-/// How far before the newest event most polls of `--follow` begin.
+/// An ordinary poll of `--follow` asks for events from this long before the newest known event.
 const FOLLOW_WINDOW_MS: i64 = 120_000;
-/// One in this many polls reads the whole history.
+/// One in this many polls of `--follow` reads the whole event history instead of only recent events.
 const FULL_READ_POLLS: u32 = 10;
-/// Many times the number of events that a broker remembers.
+/// Maximum number of event ids that `--follow` remembers. It is far more than a broker stores, so an
+/// event that a broker still returns is not printed twice.
 const SEEN_MAX: usize = 200_000;
 
 #[derive(Debug, Args)]
@@ -77,7 +79,8 @@ pub(super) async fn run(session: &Session, arguments: EventsArguments) -> Outcom
         node: arguments.node,
         topic: arguments.topic.unwrap_or_default(),
         group: arguments.group.unwrap_or_default(),
-        // With a limit, an old event could appear in a later poll and look new.
+        // `--follow` reads all events. An old event that a limit had left out could be returned by
+        // a later poll, and would then be printed as new.
         limit: if arguments.follow {
             usize::MAX
         } else {
@@ -116,10 +119,10 @@ pub(super) async fn run(session: &Session, arguments: EventsArguments) -> Outcom
     }
 }
 
-/// Polls for new events, also through an outage of the whole cluster.
+/// Polls for new events and prints them. Keeps polling while the whole cluster is down.
 ///
-/// Most polls ask only for recent events. But a broker that was away or has a wrong clock has new
-/// events with old times, so some polls read everything.
+/// Most polls ask only for recent events. But a broker that was unreachable or has a wrong clock
+/// returns new events with old timestamps, so some polls read the whole history.
 async fn follow(session: &Session, mut filter: EventFilter, first: EventHistory) -> Outcome {
     let since_ms = filter.since_ms;
     let mut seen = Seen::default();
@@ -165,7 +168,8 @@ async fn follow(session: &Session, mut filter: EventFilter, first: EventHistory)
     Ok(())
 }
 
-/// The ids of the events that `--follow` has read, each with the number of the last read that had it.
+/// The ids of the events that `--follow` has read, each with the number of the last poll that
+/// returned the event.
 #[derive(Default)]
 struct Seen {
     ids: BTreeMap<String, u64>,
@@ -173,7 +177,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// Returns the events that no earlier read had.
+    /// Remembers `events`, and returns those that no earlier poll returned.
     fn keep_new(&mut self, mut events: Vec<ClusterEvent>) -> Vec<ClusterEvent> {
         self.reads += 1;
         events.retain(|event| self.ids.insert(event.id.to_string(), self.reads).is_none());
@@ -206,7 +210,7 @@ fn print_lines(format: Format, events: &[ClusterEvent]) -> Outcome {
     print(&String::from_iter(lines))
 }
 
-/// The widths are fixed, so that later lines align with the first.
+/// Formats one table row. Columns have fixed widths, so that rows from later polls line up.
 fn line(time: &str, severity: &str, kind: &str, text: &str) -> String {
     one_line(&format!("{time:25}  {severity:8}  {kind:10}  {text}")) + "\n"
 }
@@ -237,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn following_forgets_only_events_that_no_broker_returns() {
+    fn follow_evicts_only_the_ids_of_events_that_brokers_no_longer_return() {
         let event = |id: usize| ClusterEvent::default().with_id(id.to_string().into());
         let mut seen = Seen::default();
         let step = SEEN_MAX / 4;

@@ -32,7 +32,7 @@ Examples:
   ottla cluster health --safe-to-stop 2 --wait && systemctl restart ottla";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The number of topics that are named for one problem.
+/// Maximum number of affected topics to list for one problem.
 const TOPICS_SHOWN: usize = 5;
 
 #[derive(Debug, Args)]
@@ -69,7 +69,7 @@ pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outco
                 Format::Json => print_json(&to_json(&health, &problems, arguments.safe_to_stop)),
                 Format::Table => show(&health, arguments.safe_to_stop, &obstacles),
             };
-            // A closed pipe counts as success, and must not replace a negative verdict.
+            // If stdout is a closed pipe, `shown` has exit code 0. Return it only if all is well.
             return if obstacles.is_empty() {
                 shown
             } else {
@@ -157,8 +157,8 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
     columns.print()
 }
 
-/// Returns the text that follows a problem: its consequence, its evidence, or the first topics that it
-/// affects.
+/// Returns the details to print after a problem's message: the consequence, the evidence, or the
+/// first few affected topics.
 fn details(problem: &Problem) -> String {
     if *problem == Problem::NoQuorum {
         return ": no leader can be elected, and the state of the partitions is unknown".to_owned();

@@ -74,7 +74,7 @@ pub(crate) async fn run(session: &Session, arguments: &MoveArguments) -> Outcome
     report.end()
 }
 
-/// Adds the reason, because AlterReplicaLogDirs returns only a code.
+/// Converts `error` to a failure with a hint, because AlterReplicaLogDirs returns no error message.
 fn explain(error: AdminError, dirs: &[LogDir]) -> Failure {
     let AdminError::Rejected(rejection) = &error else {
         return error.into();

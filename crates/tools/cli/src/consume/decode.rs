@@ -18,11 +18,12 @@ const CACHED_SCHEMAS: NonZeroUsize = NonZeroUsize::new(1000).expect("not zero");
 
 pub(crate) struct Decoder {
     registry: Registry,
-    /// By subject and id, since ids are unique only within a context. `None` for an unknown id.
+    /// Schemas by subject and id, because an id is unique only within one registry context. `None`
+    /// records that the registry does not know the id.
     schemas: LruCache<(String, SchemaId), Option<Schema>>,
 }
 
-/// Which fields of a record now hold JSON.
+/// Whether a record's key and value were decoded, and so now hold JSON.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Decoded {
     pub(super) key: bool,
@@ -45,7 +46,8 @@ impl Decoder {
         }
     }
 
-    /// Returns the record with its value, and if `with_key` its key, replaced by JSON.
+    /// Returns a copy of `record` whose value is decoded to JSON. With `with_key`, also decodes the
+    /// key.
     pub(crate) async fn decode(
         &mut self,
         record: &ConsumerRecord,
@@ -66,16 +68,20 @@ impl Decoder {
             value: value.is_some(),
         };
         let mut record = record.clone();
-        (record.key, record.value) = (key.or(record.key), value.or(record.value));
-        // These headers describe the old encoding, and would be wrong on a re-encoded record.
+        record.key = key.or(record.key);
+        record.value = value.or(record.value);
+        // Drop the schema id header of each decoded field. The header describes the original
+        // encoding, and would be wrong if the output were produced again.
         record.headers.retain(|(name, _)| {
-            !(decoded.key && name == KEY_SCHEMA_ID_HEADER
-                || decoded.value && name == VALUE_SCHEMA_ID_HEADER)
+            let is_stale_key_id = decoded.key && name == KEY_SCHEMA_ID_HEADER;
+            let is_stale_value_id = decoded.value && name == VALUE_SCHEMA_ID_HEADER;
+            !is_stale_key_id && !is_stale_value_id
         });
         Ok((record, decoded))
     }
 
-    /// Returns `None` for data without a schema id and, with a warning, for undecodable data.
+    /// Decodes a key or value to JSON. Returns `None` if `data` has no schema id, or, after printing
+    /// a warning, if it cannot be decoded.
     async fn field(
         &mut self,
         record: &ConsumerRecord,

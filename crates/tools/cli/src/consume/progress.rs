@@ -61,7 +61,8 @@ impl Printed {
         self.is_dirty = true;
     }
 
-    /// Moves past offsets that have no record to print, such as those that compaction has removed.
+    /// Advances the offsets to commit to the consumer's `positions`. This skips offsets without a
+    /// record to print, such as compacted records and transaction markers.
     pub(super) fn skip_to(&mut self, positions: BTreeMap<TopicPartition, CommittedOffset>) {
         for (partition, position) in positions {
             if let Some(next) = self.next.get_mut(&partition)

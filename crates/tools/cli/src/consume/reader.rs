@@ -13,7 +13,8 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Each round is [`Reader::poll`], [`Reader::mark_printed`] and [`Reader::finish_poll`].
+/// A consumer that commits only printed records. In a loop, the caller calls [`Reader::poll`], prints
+/// the records, and then calls [`Reader::mark_printed`] and [`Reader::finish_poll`].
 pub(crate) struct Reader {
     pub(crate) consumer: Consumer,
     printed: Printed,
@@ -22,7 +23,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// `consumer` must have auto-commit disabled.
+    /// Wraps `consumer`, which must have auto-commit disabled. Without `commits`, never commits.
     pub(crate) fn new(consumer: Consumer, commits: bool) -> Reader {
         Reader {
             consumer,
@@ -38,16 +39,16 @@ impl Reader {
         Ok(polled)
     }
 
-    /// Makes records committable. Their output must have been flushed.
+    /// Allows the offsets of `records` to be committed. The caller must have flushed their output.
     pub(crate) fn mark_printed(&mut self, records: &[ConsumerRecord]) {
         for record in records {
             self.printed.record(record);
         }
     }
 
-    /// Handles the poll's rebalance events, and commits if that is due.
+    /// Handles the poll's rebalance events, and commits offsets if a commit is due.
     pub(crate) async fn finish_poll(&mut self, polled: &Polled, is_all_printed: bool) -> Outcome {
-        // Otherwise the consumer's positions are past unprinted records.
+        // The consumer's positions are safe to commit only if every polled record was printed.
         if self.commits && is_all_printed {
             self.printed.skip_to(self.consumer.positions());
         }
@@ -58,7 +59,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Commits, and replaces the subscription.
+    /// Commits the printed records, then subscribes to `topics` instead of the current topics.
     pub(crate) async fn subscribe(&mut self, topics: &[String]) -> Outcome {
         self.commit().await?;
         self.printed = Printed::default();

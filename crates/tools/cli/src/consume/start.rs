@@ -21,7 +21,7 @@ pub(super) struct Plan {
     pub(super) ends: BTreeMap<TopicPartition, i64>,
 }
 
-/// Replaces each glob or regular expression by the topics that match it, except for internal ones.
+/// Replaces each glob or regular expression by the non-internal topics that match it.
 pub(super) async fn expand_patterns(session: &Session, typed: &[String]) -> Outcome<Vec<String>> {
     let mut names = Vec::new();
     for text in typed {
@@ -59,7 +59,8 @@ pub(super) async fn plan(session: &Session, arguments: &ConsumeArguments) -> Out
     };
     let begin = match &arguments.group {
         Some(group) => {
-            // A member would retry an unreachable coordinator forever, and silently.
+            // Check that the group coordinator is reachable. The consumer itself would retry forever
+            // without printing an error.
             let reached = session.admin.group_offsets(group, Some(&partitions)).await;
             reached.map_err(|error| Failure::from(error).context(format!("group {group}")))?;
             BTreeMap::new()

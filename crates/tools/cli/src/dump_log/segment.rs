@@ -53,7 +53,7 @@ pub(super) fn dump(dump: &mut Dump<'_>, path: &Path, base: Option<i64>) -> Outco
     Ok(contents)
 }
 
-/// Reports why a file of `size` bytes cannot be read to its end.
+/// Reports the `error` that stopped the scan before the end of a segment file of `size` bytes.
 fn report_end(dump: &mut Dump<'_>, error: SegmentError, size: u64) -> Outcome {
     match error {
         SegmentError::Io(error) => Err(error.into()),

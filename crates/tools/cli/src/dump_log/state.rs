@@ -18,7 +18,7 @@ use crate::failure::{Failure, Outcome};
 
 /// Maximum size of a file in one of Kafka's formats; enough for a snapshot of a million producers.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// Maximum size of a file in one of Ottla's formats, the same as in a broker.
+/// Maximum size of a file in one of Ottla's own formats. A broker applies the same limit.
 const OWN_FILE_BYTES_MAX: u64 = 256 << 20;
 
 pub(super) fn snapshot(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
@@ -115,13 +115,14 @@ fn items(dump: &mut Dump<'_>, items: impl IntoIterator<Item = Item<'static>>) ->
     Ok(contents)
 }
 
-/// Reports a problem that leaves no item to print.
+/// Reports corruption that makes the whole file unreadable, and returns empty totals.
 fn corrupt(dump: &mut Dump<'_>, position: u64, message: impl Into<String>) -> Outcome<Contents> {
     dump.problem(position, message)?;
     Ok(Contents::default())
 }
 
-/// Like [`corrupt`], except that a file of a newer version is not called damaged.
+/// Reports a file that cannot be decoded. A file from a newer version of Ottla is an error, but is
+/// not reported as damaged.
 fn unreadable(dump: &mut Dump<'_>, error: FormatError) -> Outcome<Contents> {
     match error {
         FormatError::Newer(_) => Err(Failure::failed(error.to_string())),

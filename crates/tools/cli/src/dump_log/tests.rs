@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::*;
 
-/// Three batches: offsets 0 to 3, 4 to 7, 8 to 11; the second one compressed.
+/// Returns a segment of three batches, with offsets 0-3, 4-7 and 8-11. The second is compressed.
 fn segment() -> Vec<u8> {
     let mut bytes = Vec::new();
     for (base, codec) in [(0, Codec::None), (4, Codec::Zstd), (8, Codec::None)] {
@@ -99,7 +99,7 @@ fn a_valid_segment_shows_every_record() {
 }
 
 #[test]
-fn one_damaged_batch_does_not_hide_the_next() {
+fn the_dump_continues_after_a_damaged_batch() {
     let mut bytes = segment();
     bytes[70] ^= 1; // Corrupt the records of the first batch.
     let (items, exit) = dumped(&[(LOG, &bytes)]);
@@ -128,7 +128,7 @@ fn torn_writes_zeros_and_offset_errors_are_reported() {
 }
 
 #[test]
-fn a_batch_that_claims_gigabytes_takes_no_memory_for_them() {
+fn a_corrupt_batch_length_of_gigabytes_causes_no_large_allocation() {
     let mut bytes = segment();
     bytes[8..12].copy_from_slice(&i32::MAX.to_be_bytes());
     let (items, exit) = dumped(&[(LOG, &bytes)]);
@@ -213,7 +213,7 @@ fn snapshot() -> Vec<u8> {
 }
 
 #[test]
-fn a_snapshot_shows_its_producers() {
+fn a_producer_snapshot_dump_lists_its_producers() {
     let name = "00000000000000000012.snapshot";
     let (items, exit) = dumped(&[(name, &snapshot())]);
     assert_eq!(exit, None);
@@ -246,7 +246,7 @@ fn exit_codes_distinguish_missing_and_valid_files() {
 }
 
 #[test]
-fn a_newer_file_is_not_called_damaged() {
+fn a_file_of_a_newer_format_version_is_not_reported_as_damaged() {
     let newer = ottla_format::level_file(ottla_types::Level(99));
     let (items, exit) = dumped(&[("cleaner-marks", &newer)]);
     assert_eq!((items.len(), exit), (1, Some(Exit::Failed)), "{items:?}");

@@ -44,9 +44,9 @@ struct Described {
     protocol_type: String,
     assignor: String,
     members: usize,
-    /// `None` unless the lag of every partition is known.
+    /// The group's total lag, or `None` if the lag of any partition is unknown.
     total_lag: Option<i64>,
-    /// The sum over the partitions whose lag is known.
+    /// The total lag of the partitions whose lag is known.
     known_lag: i64,
     unknown_lag_partitions: usize,
     partitions: Vec<Row>,
@@ -221,7 +221,8 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
         .chain(readers.keys().copied())
         .cloned()
         .collect();
-    // A group that only stores offsets may read single partitions of a topic.
+    // Consumers that assign partitions manually (no protocol type) may read only some partitions of
+    // a topic, so list a topic's other partitions only for groups that subscribe.
     let reads_whole_topics = !group.protocol_type.is_empty();
     let led = resolve(session, &mut partitions, reads_whole_topics).await?;
     let ends = offsets(session, led, OffsetSpec::Latest).await;
@@ -240,7 +241,7 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
             let end = ends.get(partition).copied();
             let lag = end.and_then(|end| match offset {
                 Some(offset) => Some(end.saturating_sub(offset.offset).max(0)),
-                // Wherever a consumer starts, it has nothing to read in an empty partition.
+                // Without a committed offset, the lag is known only for an empty partition: it is 0.
                 None => (*starts.get(partition)? >= end).then_some(0),
             });
             Row {
@@ -280,7 +281,8 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
     })
 }
 
-/// Returns the member of each assigned partition; in a share group, one of them.
+/// Maps each assigned partition to its member. If several members of a share group have the same
+/// partition, only one member is returned.
 fn readers(group: &GroupDescription) -> BTreeMap<&TopicPartition, &GroupMember> {
     let mut readers = BTreeMap::new();
     for member in &group.members {
@@ -289,7 +291,8 @@ fn readers(group: &GroupDescription) -> BTreeMap<&TopicPartition, &GroupMember> 
     readers
 }
 
-/// Optionally adds the other partitions of the same topics, and returns those that have a leader.
+/// Returns the `partitions` that have a leader. With `whole_topics`, first extends `partitions` with
+/// all other partitions of their topics.
 pub(crate) async fn resolve(
     session: &Session,
     partitions: &mut BTreeSet<TopicPartition>,

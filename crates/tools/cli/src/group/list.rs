@@ -68,11 +68,9 @@ pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome
         }
         columns.print()?;
     }
-    if is_empty
-        && !(arguments.groups.is_empty()
-            && arguments.states.is_empty()
-            && arguments.types.is_empty())
-    {
+    let has_filter =
+        !arguments.groups.is_empty() || !arguments.states.is_empty() || !arguments.types.is_empty();
+    if is_empty && has_filter {
         return Err(Failure::not_found("no group matches"));
     }
     Ok(())

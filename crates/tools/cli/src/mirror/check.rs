@@ -1,6 +1,7 @@
-//! `ottla mirror check`.
+//! `ottla mirror check`: reports what a mirror would copy from a source cluster.
 //!
-//! The binary supplies the function that reads a source, because that needs the server's crates.
+//! The binary supplies the function that inspects the source ([`SurveySource`]), because inspecting
+//! needs the server's crates and this crate does not depend on them.
 
 use clap::Args;
 use futures::future::LocalBoxFuture;
@@ -32,7 +33,8 @@ pub(super) struct CheckArguments {
     selection: Selection,
 }
 
-/// Reads a source without changing it. An error must hold no credentials.
+/// A function that inspects a source cluster without changing it. Its error is printed, so the error
+/// must not contain credentials.
 pub type SurveySource =
     fn(MirrorSource) -> LocalBoxFuture<'static, Result<SourceReport, Box<dyn std::error::Error>>>;
 
@@ -77,7 +79,7 @@ pub(super) async fn run(
         Format::Json => print_json(&report),
         Format::Table => show(&report),
     };
-    // A closed pipe counts as success, and must not replace a negative verdict.
+    // If stdout is a closed pipe, `shown` has exit code 0. Return it only if there is no problem.
     if report.problems.is_empty() {
         shown
     } else {

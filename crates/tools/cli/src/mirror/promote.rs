@@ -58,7 +58,8 @@ pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outc
         lacks_cut = mode == PromotionMode::Forced
             && mirror.state.parse() != Ok(MirrorStage::Promoted)
             && cut_age(&mirror).is_none();
-        // The first problem of an unchecked mirror says only that. Its gaps follow.
+        // After a failover, the mirror's first problem only says that it has not been checked yet.
+        // Skip that problem, and warn of the gaps that follow it.
         for problem in mirror.problems.iter().skip(mirror.unchecked.into()) {
             eprintln!("ottla: warning: {}", one_line(problem));
         }
@@ -86,7 +87,7 @@ pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outc
     report(session.format, name, "promoted")
 }
 
-/// Completes "This will ..." for a forced promotion.
+/// Describes what a forced promotion loses, as the end of the sentence "This will ...".
 fn loss(mirror: &DescribedMirror, accepts_incomplete: bool) -> String {
     let point = match cut_age(mirror) {
         _ if accepts_incomplete => {

@@ -1,4 +1,4 @@
-//! The options that say how to reach a source, and what to copy from it.
+//! The options that say how to reach a mirror's source cluster, and what to copy from it.
 
 use std::path::PathBuf;
 
@@ -56,7 +56,8 @@ impl SourceArguments {
         self.source.is_none() && self.source_config.is_none() && self.source_controllers.is_none()
     }
 
-    /// Resolves the file's config providers here, but opens none of its key stores.
+    /// Reads `--source-config` and resolves its config providers on this machine. Does not open the
+    /// key stores that the file names, because their paths may exist only on the brokers.
     pub(super) fn load(&self) -> Outcome<MirrorSource> {
         let read = |path: &PathBuf| {
             read_properties(Some(path), &[])

@@ -52,7 +52,7 @@ pub(super) async fn run(session: &Session, arguments: &StatusArguments) -> Outco
         Format::Json => print_json(&Vec::from_iter(mirrors.iter().map(to_json))),
         Format::Table => show(&mirrors, name.is_some()),
     };
-    // A closed pipe counts as success, and must not replace a negative verdict.
+    // If stdout is a closed pipe, `shown` has exit code 0. Return it only if there is no problem.
     if is_late {
         Err(Failure::failed("timed out: a mirror has not caught up"))
     } else if mirrors.iter().any(|mirror| !mirror.problems.is_empty()) {
@@ -78,7 +78,8 @@ fn missing(name: Option<&str>) -> Failure {
     }
 }
 
-/// Returns the last description, and whether the time ran out.
+/// Polls until the mirrors have caught up or `limit` has passed. Returns their last descriptions, and
+/// whether the wait timed out.
 async fn wait(
     session: &Session,
     name: Option<&str>,
@@ -110,7 +111,8 @@ async fn wait(
     }
 }
 
-/// Returns why a mirror does not count as caught up by a wait that began `waited` ago.
+/// Returns why `mirror` has not yet copied everything that the source had `waited` ago, or `None` if
+/// it has.
 fn obstacle(mirror: &DescribedMirror, waited: Duration) -> Option<String> {
     let is_recent =
         known(mirror.lag_ms).is_some_and(|lag_ms| Duration::from_millis(lag_ms) < waited);
@@ -118,7 +120,7 @@ fn obstacle(mirror: &DescribedMirror, waited: Duration) -> Option<String> {
         (Some(problem), _) => problem.as_str(),
         (None, Err(_)) => "its state is unknown to this version of Ottla",
         (None, Ok(MirrorStage::Promoted)) => return None,
-        // The groups may not be as far as the cut.
+        // The records may have caught up while the groups' committed offsets are still being copied.
         (None, Ok(MirrorStage::Copying)) if mirror.waiting_for.is_some() => {
             return Some(format!(
                 "waiting: mirror {} needs {}",
@@ -133,7 +135,7 @@ fn obstacle(mirror: &DescribedMirror, waited: Duration) -> Option<String> {
     Some(format!("waiting: mirror {}: {reason}", mirror.name))
 }
 
-/// The lines of the last poll, so that only new ones are printed.
+/// The status lines of the previous poll, kept so that unchanged lines are not printed again.
 #[derive(Default)]
 pub(super) struct Progress(Vec<String>);
 
@@ -145,7 +147,7 @@ impl Progress {
         self.0 = lines;
     }
 
-    /// Shows an error that a failover can cause, and fails with any other.
+    /// Prints `error` and succeeds if it is temporary, as during a failover. Otherwise returns it.
     pub(super) fn tolerate(&mut self, error: AdminError) -> Outcome {
         let may_pass = match &error {
             AdminError::Rejected(error) => error.code.is_retriable(),
@@ -165,7 +167,7 @@ fn known(lag: i64) -> Option<u64> {
     lag.try_into().ok()
 }
 
-/// Formats the age of the last cut, if it is known.
+/// Formats the age of the mirror's last consistent cut, if it is known.
 pub(super) fn cut_age(mirror: &DescribedMirror) -> Option<String> {
     known(mirror.lag_ms).map(|ms| format!("{}.{} s", ms / 1000, ms % 1000 / 100))
 }

@@ -55,7 +55,8 @@ impl DeliveryStats {
         self.has_timed_out.load(Ordering::Relaxed)
     }
 
-    /// Returns the command's result, given that of reading and sending the input.
+    /// Combines `fed`, the result of reading and sending the input, with the delivery results into
+    /// the command's result.
     pub(crate) fn outcome(&self, fed: Outcome) -> Outcome {
         let failure = match (fed, self.rejection.get()) {
             (Err(failure), _) => failure,

@@ -42,7 +42,8 @@ pub(super) struct Encoder {
 }
 
 impl Encoding {
-    /// Fetches the schemas. Without any, the registry is not contacted.
+    /// Fetches the schemas of `--key-schema` and `--value-schema`. Without these options, the
+    /// registry is not contacted.
     pub(super) async fn load(&self, connection: &Connection) -> Outcome<Encoders> {
         let load =
             async |subject: &Option<SubjectVersion>, message: &Option<String>| -> Outcome<_> {
@@ -66,7 +67,7 @@ impl Encoding {
 }
 
 impl Encoders {
-    /// Replaces JSON texts by their encoding. A null key or value stays null.
+    /// Encodes a JSON key and value with their schemas. A null key or value stays null.
     pub(super) fn apply(
         &self,
         key: &mut Option<Bytes>,

@@ -132,7 +132,8 @@ struct Reader<R> {
     reader: BufReader<R>,
     line_bytes_max: usize,
     number: u64,
-    /// Returned after the lines before it, so that a user can resume at the line that it names.
+    /// A read error that is held back until the lines before it have been returned. Those lines are
+    /// then all sent, and the user can resume at the line that the error names.
     failure: Option<Failure>,
 }
 
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_before_an_overlong_one_are_returned() {
+    fn lines_before_an_overlong_line_are_returned_before_the_error() {
         let mut reader = Reader {
             name: "test".to_owned(),
             reader: BufReader::new(&b"a\nb\n1234567890\nc\n"[..]),

@@ -165,7 +165,8 @@ fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     T::deserialize(deserializer).map(Some)
 }
 
-/// A field with a schema keeps its JSON text, including quotes and all digits, for the encoder.
+/// Parses the `key` or `value` of a JSON input line. If the field has a schema, returns its raw JSON
+/// text instead, so that the encoder sees the quotes and every digit of a number.
 fn field_value(json: &RawValue, has_schema: bool) -> Result<Value, String> {
     match json.get() {
         text if has_schema && text != "null" => Ok(text.into()),
@@ -295,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_carries_any_byte() {
+    fn base64_input_is_decoded_to_arbitrary_bytes() {
         let parser = LineParser {
             is_base64: true,
             ..parser()
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn json_has_every_part_of_a_record() {
+    fn json_input_sets_every_field_of_a_record() {
         let line = r#"{"topic":"old","offset":7,"partition":2,"timestamp":1700000000000,
             "key":"k","value_base64":"AP8=","leader_epoch":1,
             "headers":[{"key":"a","value":"1"},{"key":"a","value":null}]}"#;
@@ -346,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_wins_over_the_partition_of_json() {
+    fn partition_options_override_the_partition_in_json_input() {
         let line = r#"{"value":"v","partition":2}"#;
         let fixed = LineParser {
             partition: Some(1),

@@ -1,4 +1,4 @@
-//! The producer behind `ottla produce`: a plain one, or one with a single open transaction.
+//! The producer of `ottla produce`, which is either non-transactional or uses a single transaction.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::failure::{Failure, Outcome};
 
-/// Time beyond the delivery timeout for the producer to report expired records, and for an abort.
+/// Extra time after the delivery timeout in which the producer can report expired records. Also the
+/// minimum time allowed for aborting the transaction.
 const GRACE: Duration = Duration::from_millis(500);
 
 pub(crate) enum Sink {
@@ -32,8 +33,8 @@ impl Sink {
     }
 
     /// Delivers the queued records. `fed` is the result of reading and queueing the input, and
-    /// decides whether a transaction is committed or aborted. `limit` is the time that the
-    /// records have left: a flush also waits for the responses to those that have expired.
+    /// decides whether a transaction is committed or aborted. `limit` is the records' remaining
+    /// delivery time. It bounds the flush, which would also wait for responses to expired records.
     pub(crate) async fn finish(&mut self, fed: Outcome, limit: Duration) -> Outcome {
         let began = Instant::now();
         let limit = limit.saturating_add(GRACE);

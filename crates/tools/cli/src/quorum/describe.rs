@@ -15,9 +15,9 @@ use crate::{
     time::show_timestamp,
 };
 
-/// How long to wait for an active controller. It outlasts an election.
+/// How long to wait for an active controller: longer than a controller election takes.
 const ELECTION_LIMIT: Duration = Duration::from_secs(5);
-/// The same, if the broker has already lost contact.
+/// How long to wait for an active controller if the broker already reports stale metadata.
 const STALE_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]

@@ -55,9 +55,9 @@ authorizer <CLASS> | Not supported: use --bootstrap-server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Matching {
     Exact(PatternType),
-    /// The patterns of both types with this name.
+    /// Matches both literal and prefixed ACLs whose resource name equals the filter's name.
     Any,
-    /// Every pattern that applies to a resource with this name.
+    /// Matches every ACL that applies to the named resource, including wildcard and prefixed ACLs.
     Match,
 }
 
@@ -419,7 +419,7 @@ async fn add(settings: &Settings, wanted: &BTreeMap<Filter, Entries>) -> Result 
     Ok(())
 }
 
-/// Asks at the terminal. As in Kafka, an answer from a pipe does not count.
+/// Asks whether to remove the ACLs. As in Kafka, fails unless the answer can come from a terminal.
 fn confirm(filter: &Filter, entries: &Entries) -> Result<bool> {
     say(&if entries.is_empty() {
         format!("Are you sure you want to delete all ACLs for resource filter `{filter}`? (y/n)")

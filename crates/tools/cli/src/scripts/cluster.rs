@@ -41,7 +41,7 @@ command-config <FILE> | Client properties, such as those for TLS and SASL.
     failure_text: None,
 };
 
-/// How long `kafka-broker-api-versions` tries each broker, which is its request timeout in Kafka.
+/// How long `kafka-broker-api-versions` waits for each broker. Kafka's tool uses the same timeout.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn run(options: &Options) -> Result {
@@ -101,8 +101,8 @@ async fn list_endpoints(settings: &Settings, with_fenced: bool) -> Result {
     say(&table(&columns, &["HOST"], &Vec::from_iter(rows)))
 }
 
-/// As in Kafka, one broker's failure is only printed, so that it does not fail the health checks of
-/// the others.
+/// Prints each broker's API versions. As in Kafka, an unreachable broker does not fail the command,
+/// because the other brokers may use this script as their health check.
 async fn api_versions(options: &Options) -> Result {
     let settings = Settings::for_admin(options)?;
     let session = settings.connect().await?;
@@ -138,7 +138,7 @@ fn show_versions(broker: &BrokerVersions) -> String {
     let keys = BTreeSet::from_iter(known.chain(broker.apis.keys().copied()));
     let lines = keys.into_iter().filter_map(|key| {
         let api = Api::from_key(key);
-        // Kafka lists only the APIs of its brokers.
+        // Kafka's tool lists neither controller-only APIs nor Ottla's private APIs.
         if api.is_some_and(|api| api.is_private() || api == Api::FetchSnapshot) {
             return None;
         }

@@ -16,10 +16,10 @@ use crate::{
 
 /// Kafka's `default.api.timeout.ms`.
 const API_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a script waits for a broker before it says so.
+/// How long a script waits for a broker before it prints "Waiting for a broker".
 const QUIET_WAIT: Duration = Duration::from_secs(2);
 
-/// The keys that every script reads. One that ends in a dot is a prefix.
+/// The client properties that every script reads. An entry that ends in a dot is a key prefix.
 const COMMON_KEYS: [&str; 13] = [
     "bootstrap.servers",
     "client.id",
@@ -36,7 +36,8 @@ const COMMON_KEYS: [&str; 13] = [
     "ssl.",
 ];
 
-/// The properties from `--command-config`, `--command-property` and the options that stand for one.
+/// A script's client properties, from `--command-config`, `--command-property` and options such as
+/// `--batch-size` that set a property.
 pub(super) struct Settings {
     properties: Properties,
     pub(super) client: ClientConfig,
@@ -44,7 +45,8 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// `keys` are those that the caller reads, and `overrides` come from its options.
+    /// Loads the client properties. `keys` are the properties that the script supports besides
+    /// [`COMMON_KEYS`], and `overrides` are properties set by the script's own options.
     pub(super) fn load(
         options: &Options,
         client_id: &str,
@@ -70,7 +72,8 @@ impl Settings {
         };
         let properties = read_properties(path.map(PathBuf::from).as_ref(), &lines);
         let properties = properties.map_err(|error| invalid(&error))?;
-        // One file often serves producers, consumers and admin tools.
+        // Only warn about unsupported keys in the file, because producers, consumers and admin tools
+        // often share one properties file.
         let unused = Vec::from_iter(
             properties
                 .iter()
@@ -85,7 +88,7 @@ impl Settings {
         }
         let security =
             ClientSecurity::from_properties(&properties).map_err(|error| invalid(&error))?;
-        // As in Java, the listener name in `NAME://HOST:PORT` means nothing.
+        // As in Java, the listener name in `NAME://HOST:PORT` is ignored.
         let addresses = bootstrap
             .split(',')
             .filter_map(|entry| entry.rsplit("://").next());
@@ -122,7 +125,7 @@ impl Settings {
         self.properties.get(key)
     }
 
-    /// Replaces `target` if `key` is set.
+    /// Parses the property `key` into `target`. Leaves `target` unchanged if `key` is not set.
     pub(super) fn set<T: FromStr>(&self, key: &str, target: &mut T) -> Result {
         if let Some(value) = self.get(key) {
             *target = value
@@ -136,7 +139,7 @@ impl Settings {
     pub(super) fn set_millis(&self, key: &str, target: &mut Duration) -> Result {
         if let Some(value) = self.get(key) {
             let millis: u64 = value.parse().map_err(|_| self.invalid(key))?;
-            // A deadline must not overflow.
+            // Cap the value, so that adding it to the current time cannot overflow.
             *target = Duration::from_millis(millis.min(u32::MAX.into()));
         }
         Ok(())
@@ -154,7 +157,8 @@ impl Settings {
         let mut session = Session::with_config(self.client.clone(), Format::Table)?;
         session.admin = session.admin.timeout(self.api_timeout);
         let admin = session.admin.clone().timeout(patience);
-        // This goes to an advertised address, which is often the one that cannot be reached.
+        // This request goes to a broker's advertised address, so it also detects the common mistake
+        // of a reachable bootstrap address with an unreachable advertised address.
         let mut connecting = std::pin::pin!(admin.describe_topics(Some(&[])));
         match tokio::time::timeout(QUIET_WAIT, &mut connecting).await {
             Ok(connected) => connected?,

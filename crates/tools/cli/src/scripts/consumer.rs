@@ -155,7 +155,7 @@ struct Matcher {
 }
 
 impl Matcher {
-    /// Returns the topics if they have changed.
+    /// Returns the matching topics if they have changed. Looks at most once per [`MATCH_INTERVAL`].
     async fn changed(&mut self) -> Result<Option<&[String]>> {
         if Instant::now() < self.due {
             return Ok(None);
@@ -163,7 +163,7 @@ impl Matcher {
         let listed = self.admin.describe_topics(None).await;
         self.due = Instant::now() + MATCH_INTERVAL;
         let mut topics = match listed {
-            // The consumer outlasts an outage.
+            // Keep the current topics during an outage, instead of exiting.
             Err(AdminError::TimedOut(_)) => return Ok(None),
             listed => listed?.topics,
         };
@@ -180,7 +180,8 @@ struct Console {
     reader: Reader,
     formatter: Formatter,
     matcher: Option<Matcher>,
-    /// Without commits, the positions to continue from when partitions are assigned again.
+    /// The positions to resume from when a rebalance assigns a partition again. `None` if offsets are
+    /// committed, because the consumer then resumes from the committed offsets.
     resume: Option<BTreeMap<TopicPartition, CommittedOffset>>,
     processed: u64,
     limit: u64,
@@ -241,11 +242,11 @@ impl Console {
 
     /// Prints records up to the limit, or up to the first one that cannot be deserialized.
     async fn print(&mut self, records: &[ConsumerRecord]) -> Result {
-        let room = usize::try_from(self.limit - self.processed).unwrap_or(usize::MAX);
+        let remaining = usize::try_from(self.limit - self.processed).unwrap_or(usize::MAX);
         let mut bytes = Vec::new();
         let mut count = 0;
         let mut result = Ok(());
-        for record in records.iter().take(room) {
+        for record in records.iter().take(remaining) {
             match self.formatter.line(record) {
                 Ok(line) => bytes.extend(line),
                 Err(failure) if self.skips_errors => {
@@ -258,7 +259,7 @@ impl Console {
             }
             count += 1;
         }
-        // This writes on another thread, so that a full pipe does not hold up a signal.
+        // Tokio's stdout writes on another thread, so Ctrl-C still works while the pipe is full.
         let mut out = tokio::io::stdout();
         out.write_all(&bytes).await.map_err(Failure::from)?;
         out.flush().await.map_err(Failure::from)?;

@@ -13,7 +13,7 @@ pub(super) enum Error {
     /// The command line is invalid.
     Usage(String),
     Failed(Exception),
-    /// There is nothing more to print.
+    /// The failure needs no further message, and only determines the exit code.
     Reported(Exit),
 }
 
@@ -80,7 +80,8 @@ impl From<AdminError> for Exception {
     }
 }
 
-/// Returns the Java client's exception for a code, and its message if the broker sent none.
+/// Returns the name of the Java client's exception class for `code`, and the message that Java prints
+/// if the broker sent no message.
 fn describe(code: ErrorCode) -> (String, &'static str) {
     let name = format!("{code:?}");
     let class = match code {
@@ -120,7 +121,7 @@ impl From<BrokerError> for Error {
     }
 }
 
-/// Drops the hint, which names options of `ottla`'s own commands.
+/// The conversion drops the failure's hint, because hints name options that Kafka's scripts lack.
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
         match failure.exit {

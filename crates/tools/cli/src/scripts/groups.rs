@@ -110,7 +110,7 @@ fn check(options: &Options) -> Result<&'static str> {
     options.only_with(&["members", "offsets", "verbose"], &["describe"])?;
     options.only_with(&["state"], &["describe", "list"])?;
     options.only_with(&["type"], &["list"])?;
-    // Kafka ignores --dry-run with the other actions, and deletes.
+    // Refuse `--delete --dry-run`. Kafka's tool ignores `--dry-run` there, and really deletes.
     options.only_with(&["dry-run", "export"], &["reset-offsets"])?;
     options.only_with(&reset::TARGETS, &["reset-offsets"])?;
     options.forbid("group", &["all-groups", "list"])?;

@@ -106,7 +106,8 @@ pub(super) fn regex(text: &str) -> Result<Pattern> {
             "{text} uses regex syntax that is not supported."
         )));
     }
-    // Unbalanced parentheses would escape from the anchors.
+    // Validate the text alone first. Once wrapped in `^(?:...)$`, a text such as `a)|(b` would
+    // compile, and would match parts of names.
     Regex::new(text).map_err(|_| Error::failed(format!("{text} is an invalid regex.")))?;
     format!("/{text}/").parse().map_err(Error::failed)
 }
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_matches_no_more_than_in_java() {
+    fn a_topic_regex_never_matches_more_topics_than_in_java() {
         let filter = topic_filter("'a.c, d--e'").unwrap();
         assert!(filter.matches("abc") && filter.matches("d--e") && !filter.matches("abcd"));
         for text in [

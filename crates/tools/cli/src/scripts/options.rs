@@ -106,8 +106,8 @@ impl Options {
                     Some(value.ok_or_else(|| refuse("requires an argument"))?)
                 }
             };
-            if value.is_some() && !row.value.ends_with("...") && options.value(row.name()).is_some()
-            {
+            let is_repeated = value.is_some() && options.value(row.name()).is_some();
+            if is_repeated && !row.value.ends_with("...") {
                 return Err(refuse("can be given only once"));
             }
             options.given.push((row.name(), value.map(str::to_owned)));
@@ -115,7 +115,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Returns the words that belong to no option.
+    /// Returns the positional arguments: the words that are neither an option nor an option's value.
     pub(super) fn words(&self) -> &[String] {
         &self.words
     }
@@ -162,7 +162,7 @@ impl Options {
             .collect()
     }
 
-    /// Returns the one of `names` that is given, and fails if there is none or more.
+    /// Returns which of the options `names` is given. Fails unless exactly one of them is given.
     pub(super) fn one_of(&self, names: &[&'static str]) -> Result<&'static str> {
         match Vec::from_iter(names.iter().copied().filter(|name| self.has(name)))[..] {
             [name] => Ok(name),
@@ -215,7 +215,7 @@ execute | A flag.
     }
 
     #[test]
-    fn every_spelling_names_the_same_option() {
+    fn all_accepted_spellings_of_an_option_parse_alike() {
         let options = parse("--server a -server=b --se c --broker-list=d=e --topic -1 x").unwrap();
         assert_eq!(options.values("server"), ["a", "b", "c", "d=e"]);
         assert_eq!(options.value("topic"), Some("-1"));
@@ -223,7 +223,7 @@ execute | A flag.
     }
 
     #[test]
-    fn an_optional_value_is_never_an_option() {
+    fn an_option_with_an_optional_value_does_not_consume_the_next_option() {
         let options = parse("--state --execute").unwrap();
         assert!(options.has("state") && options.has("execute"));
         assert_eq!(options.value("state"), None);
@@ -231,7 +231,7 @@ execute | A flag.
     }
 
     #[test]
-    fn an_uncertain_line_is_refused() {
+    fn an_ambiguous_or_malformed_command_line_is_refused() {
         for line in [
             "--top a",
             "--topic a --topic b",

@@ -55,7 +55,7 @@ socket-buffer-size <BYTES> | Not supported: the operating system sizes the buffe
     failure_text: None,
 };
 
-/// The options that stand for a property.
+/// The options that set a producer property, each with the property's key.
 const PROPERTY_OPTIONS: [(&str, &str); 8] = [
     ("request-required-acks", "acks"),
     ("batch-size", "batch.size"),
@@ -206,7 +206,7 @@ impl Feed<'_> {
             return delivery.await.map(drop).map_err(|error| failed(&error));
         }
         let bytes = line.len() as u64;
-        // The counter runs until this sender is dropped, so the send cannot fail.
+        // The delivery counter runs until this sender is dropped, so the send cannot fail.
         let _ = self
             .accepted
             .send(InFlight {

@@ -1,4 +1,4 @@
-//! What describes one script.
+//! The definition of one of Kafka's scripts: its name, its options and its entry point.
 
 use futures::future::LocalBoxFuture;
 
@@ -21,9 +21,9 @@ pub(super) struct Script {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Syntax {
-    /// Only options. As in Kafka, the help goes to standard error and exits with 1.
+    /// The script takes only options. As in Kafka, its help goes to standard error and exits with 1.
     Options,
-    /// One command and its options.
+    /// The script takes one subcommand and options, as in `kafka-storage format --config FILE`.
     Commands,
 }
 
@@ -33,7 +33,8 @@ pub(super) enum Main {
     Storage(fn(&Options, RunStorage) -> Result),
 }
 
-/// Runs a [`StorageCommand`]. The binary supplies it, because it needs the server.
+/// A function that runs a [`StorageCommand`]. The binary supplies the function, because it needs the
+/// server's crates.
 pub type RunStorage = fn(StorageCommand) -> Result<StorageReport, Box<dyn std::error::Error>>;
 
 /// A command of `kafka-storage` for the node whose properties file is `config`.
@@ -54,6 +55,6 @@ pub enum StorageCommand {
 #[derive(Debug)]
 pub struct StorageReport {
     pub text: String,
-    /// Whether the exit code is 1.
+    /// Whether the directories have problems, in which case the script exits with 1.
     pub has_problems: bool,
 }

@@ -74,7 +74,7 @@ fn run(options: &Options, storage: RunStorage) -> Result {
     Ok(())
 }
 
-/// Returns an id that no command line mistakes for an option.
+/// Returns a random cluster id that does not start with `-`, which would look like an option.
 fn random_id() -> String {
     loop {
         let id = TopicId::new(Uuid::new_v4()).map(|id| id.to_string());

@@ -35,7 +35,7 @@ struct Segment {
 
 #[derive(Default, Serialize)]
 struct Report {
-    /// Whether a partition was found. One that has never had a record has no segment.
+    /// Whether any partition directory was found. A partition that was never written has no segment.
     #[serde(skip)]
     has_partitions: bool,
     segments: usize,
@@ -93,7 +93,8 @@ pub(super) fn scrub(directory: &Path, format: Format) -> Outcome {
     )
 }
 
-/// Refuses a newer log directory, or a partition of one, whose intact files could look damaged.
+/// Fails if a newer version of Ottla wrote `directory` or, for a partition directory, its parent.
+/// Intact files in a newer format could be reported as damaged.
 fn check_level(directory: &Path) -> Outcome {
     let own = fs::read(directory.join(LEVEL_FILE));
     let file = own.or_else(|_| fs::read(directory.join("..").join(LEVEL_FILE)));
@@ -119,7 +120,7 @@ fn find(directory: &Path, report: &mut Report) -> Outcome<Vec<Segment>> {
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
-        // This excludes deleted partitions and the controller's store.
+        // The directories of deleted partitions and the controller's store do not count.
         let is_partition = inspect::is_partition_dir(&name.to_string_lossy());
         if is_partition && entry.file_type()?.is_dir() {
             partitions.push(entry.path());
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_directory_is_refused() {
+    fn a_directory_written_by_a_newer_version_is_refused() {
         let root = tempfile::tempdir().unwrap();
         let partition = root.path().join("t-0");
         segment(&partition, 0);

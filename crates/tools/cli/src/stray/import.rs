@@ -102,8 +102,10 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
     Ok(())
 }
 
-/// The broker checks the batches only as it opens the log, and ends it at the first corrupt one.
-/// Producers may append from there at once, but in a later leader epoch.
+/// Fails if an imported partition lacks records of its stray. The broker verifies the batches only
+/// when it opens the imported log, and truncates the log at the first corrupt batch. Producers may
+/// already have appended to the log, so this compares the end offset of the stray's last leader
+/// epoch instead of the log end offset.
 async fn check_is_complete(session: &Session, topic: &str, chosen: &[StrayPartition]) -> Outcome {
     let partition = |stray: &StrayPartition| TopicPartition::new(topic, stray.partition);
     let filled = || chosen.iter().filter(|stray| has_records(stray));
@@ -162,7 +164,8 @@ fn choose(mut strays: Vec<StrayPartition>) -> Outcome<Vec<StrayPartition>> {
                 .hint("--broker names the brokers whose copies are considered"));
         }
     }
-    // Rotating among equal copies spreads the leaders over the brokers.
+    // The broker with the chosen copy becomes the leader. Break ties between equal copies by
+    // partition number, so that the leaders are spread over the brokers.
     let brokers: BTreeSet<i32> = strays.iter().map(|stray| stray.broker).collect();
     strays.sort_by_cached_key(|stray| {
         let turn =
@@ -225,19 +228,19 @@ mod tests {
     }
 
     #[test]
-    fn a_later_epoch_beats_a_longer_diverged_log() {
+    fn import_prefers_a_copy_with_a_later_leader_epoch_to_a_longer_copy() {
         let copies = vec![copy(0, 1, 4, 90), copy(0, 2, 5, 70), copy(0, 3, 5, 60)];
         assert_eq!(choose(copies), Ok(vec![copy(0, 2, 5, 70)]));
     }
 
     #[test]
-    fn topics_that_shared_a_name_are_not_mixed() {
+    fn strays_of_different_topics_with_the_same_name_are_not_imported_together() {
         let other = copy(1, 1, 0, 1).with_topic_id(Some("other".into()));
         assert!(choose(vec![copy(0, 1, 0, 1), other]).is_err());
     }
 
     #[test]
-    fn the_stray_of_a_corrupt_segment_is_passed_over() {
+    fn import_skips_a_stray_that_holds_only_a_corrupt_segment() {
         let corrupt = copy(0, 1, 9, 0)
             .with_id(StrayKind::PossibleLoss.id(1))
             .with_topic_id(Some("unknown".into()));
@@ -249,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_need_consent_and_existing_partitions_are_rejected() {
+    fn import_needs_a_partition_count_to_skip_partitions_and_never_replaces_one() {
         let chosen = [copy(2, 1, 0, 1)];
         assert_eq!(partition_count(&chosen, 2, None), Ok(3));
         assert_eq!(partition_count(&chosen, 0, Some(4)), Ok(4));

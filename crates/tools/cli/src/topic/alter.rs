@@ -87,7 +87,7 @@ async fn replicate(session: &Session, arguments: &AlterArguments, factor: i16) -
         );
         let mut weakened = Vec::new();
         for name in &names {
-            weakened.extend(undercut(session, name, factor).await);
+            weakened.extend(min_isr_warning(session, name, factor).await);
         }
         for warning in &weakened {
             eprintln!("ottla: warning: {warning}");
@@ -126,10 +126,10 @@ async fn replicate(session: &Session, arguments: &AlterArguments, factor: i16) -
     report.end()
 }
 
-/// Returns a warning if `factor` is, or may be, below a `min.insync.replicas` that someone has set.
-/// The factor caps that config (guarantee `acked-means-replicated`).
-async fn undercut(session: &Session, name: &str, factor: i16) -> Option<String> {
-    const SOURCE_DEFAULT: i8 = 5;
+/// Returns a warning if the replication `factor` is below a configured `min.insync.replicas`, or if
+/// that config cannot be read. Brokers cap `min.insync.replicas` at the replication factor, so
+/// `acks=all` would then wait for fewer replicas than the user asked for.
+async fn min_isr_warning(session: &Session, name: &str, factor: i16) -> Option<String> {
     let topic = ConfigResource::Topic(name.to_owned());
     let configs = match session.admin.describe_configs(&topic).await {
         Ok(configs) => configs,
@@ -137,16 +137,17 @@ async fn undercut(session: &Session, name: &str, factor: i16) -> Option<String> 
     };
     let entry = configs.get("min.insync.replicas")?;
     let min_isr: i32 = entry.value.as_ref()?.trim().parse().ok()?;
-    (entry.source != SOURCE_DEFAULT && min_isr > i32::from(factor)).then(|| {
+    (entry.source != crate::config::SOURCE_DEFAULT && min_isr > i32::from(factor)).then(|| {
         format!(
             "{name} has min.insync.replicas={min_isr}, but acks=all will need only {factor} in sync"
         )
     })
 }
 
-/// Fails if a reassignment or another request has overridden the factor meanwhile.
+/// Fails unless every partition of the topic has `factor` replicas. A concurrent reassignment or
+/// alter request may have changed the replication factor again.
 async fn confirm_factor(session: &Session, name: &str, factor: i16) -> Outcome {
-    // A broker learns of the last move a little after the controller.
+    // Retry for 10 s, because brokers learn of the last replica move later than the controller.
     for _ in 0..20 {
         let topics = select::named(session, &[name]).await?;
         let mut partitions = select::from_metadata(&topics).into_values();

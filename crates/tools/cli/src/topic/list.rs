@@ -40,7 +40,8 @@ struct Row {
     partitions: usize,
     replication_factor: usize,
     internal: bool,
-    /// Like `unavailable`, unknown if the metadata is stale.
+    /// The number of under-replicated partitions. This field and `unavailable` are `None` if the
+    /// metadata is stale.
     under_replicated: Option<usize>,
     unavailable: Option<usize>,
 }
@@ -70,7 +71,8 @@ pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome
             continue;
         }
         let count = |holds: fn(&PartitionDescription) -> bool| {
-            // With a filter, the metadata has been confirmed since the warning.
+            // A partition filter has made the brokers confirm their metadata, so the counts are
+            // reliable even if the session was stale when it connected.
             let is_known = !session.is_stale || filters.filters_partitions();
             is_known.then(|| own.iter().filter(|partition| holds(partition)).count())
         };

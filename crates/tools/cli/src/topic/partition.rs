@@ -82,11 +82,10 @@ pub(crate) async fn run(session: &Session, arguments: &PartitionArguments) -> Ou
             arguments.partition
         )));
     };
-    let (offsets, replica_logs) = tokio::join!(
+    let (offsets, mut replica_logs) = tokio::join!(
         offsets(session, &partition, description),
         replica_logs(session, &partition, description)
     );
-    let mut replica_logs = replica_logs;
     // Compute lag from the high watermark if possible; otherwise keep the lag from DescribeLogDirs.
     for replica in &mut replica_logs {
         let lag = offsets.high_watermark.zip(replica.log_end_offset);

@@ -82,7 +82,7 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
             Ok(start) => format!("begins at {start}"),
             Err(_) => String::new(),
         };
-        // The response has no error message that could name the override.
+        // DeleteRecords returns only an error code, so explain here how to lift the protection.
         let result = result.map(drop).map_err(|error| match error {
             AdminError::Rejected(error) if error.code == ErrorCode::InvalidTopicException => {
                 Failure::failed("internal topics are protected against DeleteRecords").hint(

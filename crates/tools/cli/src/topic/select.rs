@@ -23,7 +23,7 @@ use crate::{
 const TOPICS_PER_REQUEST: usize = 500;
 
 /// How long to retry before reporting a topic as missing. A new topic takes time to reach every
-/// broker, and scripts use it immediately.
+/// broker's metadata, but shell scripts use a topic right after creating it.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 

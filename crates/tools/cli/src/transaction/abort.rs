@@ -41,7 +41,7 @@ pub(crate) async fn run(session: &Session, arguments: &AbortArguments) -> Outcom
         .ask("abort the transaction, and discard its uncommitted records")?;
     let mut report = Report::new(session.format);
     if let Some(id) = &arguments.id {
-        // The producer may commit just before it is fenced, so do not claim more than this.
+        // Do not report the transaction as aborted: the producer may commit just before it is fenced.
         let done = "fenced; its uncommitted records are aborted";
         report.add(id, done, fence(session, id).await);
     }

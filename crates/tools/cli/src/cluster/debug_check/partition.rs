@@ -14,7 +14,7 @@ use crate::items::show_ids;
 
 #[derive(Default)]
 pub(super) struct CheckResult {
-    /// Observed leaders and offsets, against which the second read is compared.
+    /// The leaders and offsets seen so far. `recheck_offsets` later compares new offsets with them.
     watch: Watch,
     topic_id: Option<TopicId>,
     leader_epoch: Option<i32>,
@@ -108,12 +108,12 @@ impl PartitionCheck<'_> {
         let replicas = set(&known.replicas);
         let isr = set(&known.isr);
         let elr = set(&known.eligible_leader_replicas);
-        let fits = replicas.len() == known.replicas.len()
+        let is_consistent = replicas.len() == known.replicas.len()
             && isr.is_subset(&replicas)
             && elr.is_subset(&replicas)
             && isr.is_disjoint(&elr)
             && known.leader.is_none_or(|leader| isr.contains(&leader));
-        if !fits {
+        if !is_consistent {
             checked.violated("consistent-metadata", format!("{known:?}"));
         }
     }

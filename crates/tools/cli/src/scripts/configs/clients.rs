@@ -25,7 +25,8 @@ fn entity_type(kind: Kind) -> &'static str {
     }
 }
 
-/// Returns the user, if the entities are one that can have credentials.
+/// Returns `Some` if `entities` can have SCRAM credentials: `Some(Some(name))` for one named user,
+/// and `Some(None)` for all users.
 fn only_user<'a>(entities: &[Entity<'a>]) -> Option<Option<&'a str>> {
     match entities {
         [

@@ -19,7 +19,7 @@ pub(super) enum Kind {
     Group,
 }
 
-/// Each kind with the option that names one, and the option for its default entity if it has one.
+/// Each entity kind, the option that names such an entity, and the option for its default entity.
 const KINDS: [(Kind, &str, Option<&str>); 7] = [
     (Kind::Topic, "topic", None),
     (Kind::Client, "client", Some("client-defaults")),
@@ -55,7 +55,7 @@ pub(super) struct Entity<'a> {
     pub(super) name: Option<&'a str>,
 }
 
-/// Returns no entity, one, or a user and a client.
+/// Returns the entities that the command line selects: none, one, or a user and a client together.
 pub(super) fn entities(options: &Options) -> Result<Vec<Entity<'_>>> {
     let mut entities = Vec::new();
     for (kind, option, _) in KINDS {
@@ -166,7 +166,7 @@ impl Changes {
     }
 }
 
-/// Splits at each separator whose next bracket is not a closing one.
+/// Splits `text` at each `separator` outside square brackets: `a=1,b=[2,3]` has two parts.
 fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
     let mut is_inside = false;
     let parts = text.rsplit(|character| {

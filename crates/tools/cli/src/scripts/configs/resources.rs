@@ -23,7 +23,8 @@ const SOURCES: [&str; 9] = [
     "DYNAMIC_GROUP_CONFIG",
 ];
 
-/// Returns the resource, and the source id of the values that are set on it.
+/// Returns the config resource of an entity, and the id in [`SOURCES`] of the configs that are set
+/// on that resource itself.
 fn resource(kind: Kind, name: &str) -> Result<(ConfigResource, i8)> {
     Ok(match (kind, name.to_owned()) {
         (Kind::Broker, name) if name.is_empty() => (ConfigResource::BrokerDefaults, 3),

@@ -61,7 +61,7 @@ pub(super) fn read(options: &Options) -> Result<Setup> {
         }
         (Some(group), false) => Some(group.to_owned()),
         (None, true) => None,
-        // Long enough that two consumers never share a group by chance.
+        // Use 32 random bits, so that two consumers are very unlikely to share a group by chance.
         (None, false) => Some(format!("console-consumer-{}", Uuid::new_v4().as_fields().0)),
     };
     let mut commits = group.is_some();

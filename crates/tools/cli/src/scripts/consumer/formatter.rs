@@ -36,7 +36,8 @@ const FIELDS: [(Field, &str); 8] = [
     (Field::Value, "print.value"),
 ];
 
-/// Returns what to print for the bytes, or `None` if they are not of its type.
+/// Converts a key or value to its printed form. Returns `None` if the bytes are not valid for the
+/// deserializer's type, such as three bytes for an integer.
 type Deserializer = fn(&[u8]) -> Option<Vec<u8>>;
 
 pub(super) struct Formatter {
@@ -85,7 +86,7 @@ impl Formatter {
         Ok(formatter)
     }
 
-    /// Fails if a deserializer refuses its field.
+    /// Formats `record` as one output line. Fails if a field cannot be deserialized.
     pub(super) fn line(&self, record: &ConsumerRecord) -> Outcome<Vec<u8>> {
         let mut line = Vec::new();
         for (index, field) in self.fields.iter().enumerate() {

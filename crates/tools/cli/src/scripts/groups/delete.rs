@@ -15,9 +15,14 @@ use crate::{
     session::Session,
 };
 
-/// Clean-up scripts rely on the exit code 0 that Kafka's tool has for a group that does not exist.
+/// Fails unless every error is GROUP_ID_NOT_FOUND. Kafka's tool exits with 0 for a group that does not
+/// exist, and users' clean-up scripts rely on that exit code.
 fn outcome<'a>(mut errors: impl Iterator<Item = &'a AdminError>) -> Result {
-    if errors.all(|error| matches!(error, AdminError::Rejected(error) if error.code == ErrorCode::GroupIdNotFound)) {
+    let is_not_found = |error: &AdminError| match error {
+        AdminError::Rejected(error) => error.code == ErrorCode::GroupIdNotFound,
+        _ => false,
+    };
+    if errors.all(is_not_found) {
         return Ok(());
     }
     Err(Error::Reported(Exit::Failed))

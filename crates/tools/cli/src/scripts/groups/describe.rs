@@ -37,7 +37,7 @@ pub(super) async fn run(options: &Options, session: &Session, names: &[String]) 
     let mut groups = Vec::new();
     for name in names {
         let Some(group) = consumer_group(session, name).await? else {
-            // Scripts that wait for a group rely on the exit code 0.
+            // Exit with 0 like Kafka's tool, because users' scripts poll until a group exists.
             let code = ErrorCode::GroupIdNotFound;
             let message = Some(format!("Group {name} not found."));
             let error = Exception::from(AdminError::Rejected(BrokerError { code, message }));
@@ -177,7 +177,7 @@ fn members(name: &str, group: &GroupDescription, is_verbose: bool) -> Result {
         ("HOST", 15),
         ("CLIENT-ID", 15),
         ("#PARTITIONS", 15),
-        // Kafka's short form ends in a space.
+        // An empty column, because Kafka ends each line with a space unless `--verbose` is given.
         ("", 0),
         ("CURRENT-EPOCH", 15),
         ("CURRENT-ASSIGNMENT", 20),

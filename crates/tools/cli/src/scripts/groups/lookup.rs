@@ -17,7 +17,8 @@ pub(super) fn failure_text(reason: &str) -> String {
     format!("\nError: Executing consumer group command failed due to {reason}")
 }
 
-/// A group that only stores offsets has no protocol type.
+/// Returns whether a group is a consumer group. The protocol type is empty if the group's consumers
+/// assign partitions manually and only commit offsets.
 fn is_consumer(protocol_type: &str) -> bool {
     matches!(protocol_type, "" | "consumer")
 }

@@ -36,7 +36,7 @@ type Offsets = BTreeMap<TopicPartition, Option<i64>>;
 enum Target {
     /// The same target for the partitions of `--topic` or `--all-topics`.
     Selected(ResetTarget),
-    /// The offsets of each group.
+    /// The target offsets of each group, from `--from-file`.
     File(BTreeMap<String, Offsets>),
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn run(options: &Options, session: &Session, groups: &[String])
     if !options.has("dry-run") && !options.has("execute") {
         eprintln!("WARN: No action will be performed as the --execute option is missing.");
     }
-    // Plan every group first, so that a mistake in the command changes none.
+    // Plan every group first, so that a mistake in the command changes no offsets.
     let mut planned = Vec::new();
     let mut result = Ok(());
     for group in groups {
@@ -169,7 +169,7 @@ async fn plan(
     target: &Target,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
     let (current, reset) = match target {
-        // This keeps each offset of the file within its log.
+        // Treat the file's offsets as the current offsets, which `Current` clamps to the log's range.
         Target::File(plans) => (
             plans.get(group).cloned().unwrap_or_default(),
             ResetTarget::Current,
@@ -186,7 +186,7 @@ async fn plan(
     {
         let TopicPartition { topic, partition } = &planned.partition;
         let offset = match (planned.current.filter(|_| keeps_current), planned.outcome) {
-            // Even if it is out of range.
+            // `--to-current` keeps the committed offset even if it is out of range.
             (Some(offset), _) | (None, Ok((offset, None))) => offset,
             (None, Ok((offset, Some(_)))) if matches!(reset, ResetTarget::Time(_)) => {
                 say(&format!(
@@ -229,7 +229,7 @@ async fn selected(options: &Options, session: &Session, group: &str) -> Result<O
         .collect())
 }
 
-/// Quotes a CSV field when Kafka's tool does.
+/// Quotes a CSV field in the same cases as Kafka's tool, so that `--export` has identical output.
 fn quoted(cell: &str) -> String {
     if cell.len() > 24 || cell.contains(|character| character <= ',') {
         return format!("\"{}\"", cell.replace('"', "\"\""));
@@ -256,7 +256,8 @@ fn read_plans(path: &str, groups: &[&str]) -> Result<BTreeMap<String, Offsets>> 
                 "{path}: '{line}' is not [GROUP,]TOPIC,PARTITION,OFFSET"
             ))
         };
-        // A quoted name with line breaks could pass for the lines of other groups.
+        // Refuse unbalanced quotes. Otherwise a quoted group name with a line break could be misread
+        // as lines that reset other groups.
         if line.matches('"').count() % 2 == 1 {
             return Err(invalid());
         }

@@ -17,14 +17,15 @@ use crate::{
 
 pub(super) struct LineFormat {
     topic: Arc<str>,
-    /// What ends the headers, if lines have them.
+    /// The text that ends the headers of a line; `None` unless `parse.headers` is set.
     headers_delimiter: Option<String>,
     headers_separator: Regex,
     headers_key_separator: String,
-    /// What ends the key, if lines have one.
+    /// The text that ends the key of a line; `None` unless `parse.key` is set.
     key_separator: Option<String>,
     null_marker: Option<String>,
-    /// Whether a part without its separator is absent, instead of an error.
+    /// Whether a missing separator means that the line has no key or headers, instead of being an
+    /// error (`ignore.error`).
     ignores_errors: bool,
 }
 

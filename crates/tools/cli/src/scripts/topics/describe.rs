@@ -25,9 +25,6 @@ pub(super) const REPORTS: [&str; 4] = [
     "at-min-isr-partitions",
 ];
 
-/// [`ConfigEntry::source`] of a value that is set nowhere.
-const DEFAULT_SOURCE: i8 = 5;
-
 struct Partition<'a> {
     number: i32,
     state: &'a PartitionDescription,
@@ -41,7 +38,7 @@ pub(super) async fn run(
 ) -> Result {
     let is_report = REPORTS.iter().any(|name| options.has(name));
     if is_report {
-        // An empty report says that all is well.
+        // Users read empty output as "no unhealthy partitions", so fail if the metadata may be stale.
         session.require_current().await?;
     }
     let (states, has_elr) = describe_partitions(session, topics).await?;
@@ -75,7 +72,8 @@ pub(super) async fn run(
         }));
         let overrides = overrides(&configs);
         let only_overrides = options.has("topics-with-overrides");
-        if !(is_report || only_overrides && overrides.is_empty()) {
+        let is_filtered_out = only_overrides && overrides.is_empty();
+        if !is_report && !is_filtered_out {
             let id = topic.id.map(|id| format!("\tTopicId: {id}"));
             say(&format!(
                 "Topic: {name}{}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {overrides}",
@@ -99,7 +97,7 @@ pub(super) async fn run(
 fn overrides(configs: &BTreeMap<String, ConfigEntry>) -> String {
     let set = configs
         .iter()
-        .filter(|(_, entry)| entry.source != DEFAULT_SOURCE);
+        .filter(|(_, entry)| entry.source != crate::config::SOURCE_DEFAULT);
     let pairs =
         set.map(|(key, entry)| format!("{key}={}", entry.value.as_deref().unwrap_or("null")));
     Vec::from_iter(pairs).join(",")
