@@ -29,7 +29,7 @@ async fn main() -> Result<()> {
     let mut count = 0u64;
     let mut last = Instant::now();
     while last.elapsed() < Duration::from_secs(10) {
-        let polled = match polled(&mut consumer).await {
+        let polled = match consumer.poll(Duration::from_millis(500)).await {
             Ok(polled) => polled,
             Err(error) => {
                 eprintln!("{error:#}");
@@ -52,8 +52,4 @@ async fn main() -> Result<()> {
     consumer.commit().await?;
     consumer.close(Duration::from_secs(10)).await;
     Ok(())
-}
-
-async fn polled(consumer: &mut Consumer) -> Result<ottla_client::Polled> {
-    Ok(consumer.poll(Duration::from_millis(500)).await?)
 }

@@ -1,7 +1,7 @@
 //! Copies one topic to another exactly once: `copy BOOTSTRAP INPUT OUTPUT`.
 //!
 //! The program exits on any error. A restart aborts the open transaction and resumes from the
-//! offsets of the last committed one.
+//! offsets of the last committed transaction.
 
 use std::time::Duration;
 

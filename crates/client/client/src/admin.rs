@@ -66,7 +66,8 @@ use crate::{cluster::Cluster, config::ClientConfig, error::RequestError, produce
 pub struct Admin {
     cluster: Cluster,
     timeout: Duration,
-    /// The broker that gets every request, once and on a connection of its own.
+    /// If set, requests go only to this broker, without retries. Health checks use this, on the
+    /// connection for slow requests so that they do not delay other admin calls.
     pinned: Option<BrokerId>,
     _shutdown: Arc<ShutdownGuard>,
 }

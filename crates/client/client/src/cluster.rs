@@ -37,7 +37,7 @@ pub(crate) enum Lane {
     Data,
     /// Short requests: metadata, offsets, heartbeats and administration.
     Control,
-    /// JoinGroup and SyncGroup requests, which wait for other members, and health checks, which
+    /// Slow requests: JoinGroup and SyncGroup, which wait for other members, and health checks, which
     /// wait for the quorum.
     Group,
 }
@@ -53,8 +53,8 @@ struct Inner {
     metadata: watch::Sender<Arc<Metadata>>,
     wanted: Mutex<Wanted>,
     refreshing: tokio::sync::Mutex<refresh::Refreshing>,
-    /// Number of finished metadata refresh attempts, used to detect one that ran while waiting for
-    /// the lock.
+    /// Number of finished metadata refresh attempts. A task uses it to detect that another task
+    /// refreshed the metadata while it waited for the `refreshing` lock.
     refreshes: std::sync::atomic::AtomicU64,
     refresh_wanted: Notify,
     slots: Mutex<HashMap<(String, Lane), Arc<Slot>>>,

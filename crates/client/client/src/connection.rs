@@ -92,20 +92,23 @@ impl Connection {
                 reason,
             };
             let timed_out = |_| fail("timed out".to_owned());
-            let ((reading, mut writing), security) = match &config.local_broker {
-                Some(local) if local.address == address => {
-                    let halves =
-                        socket::connect_local(local).map_err(|error| fail(error.to_string()))?;
-                    (halves, ClientSecurity::default())
+            let local = config
+                .local_broker
+                .as_ref()
+                .filter(|local| local.address == address);
+            let (reading, mut writing) = match local {
+                Some(local) => {
+                    socket::connect_local(local).map_err(|error| fail(error.to_string()))?
                 }
-                Some(_) | None => {
+                None => {
                     let connecting =
                         timeout_at(deadline, socket::connect(address, &config.security));
-                    (
-                        connecting.await.map_err(timed_out)??,
-                        config.security.clone(),
-                    )
+                    connecting.await.map_err(timed_out)??
                 }
+            };
+            let security = match local {
+                Some(_) => ClientSecurity::default(),
+                None => config.security.clone(),
             };
             let (outgoing, to_write) = mpsc::channel(OUTGOING_MAX);
             let shared = Arc::new(Shared {
@@ -127,7 +130,8 @@ impl Connection {
                 config.response_bytes_max,
                 Arc::clone(&shared),
             ));
-            // Report connect errors from here on, because the caller's request has not been sent.
+            // Report a failed login or version negotiation as a connect error, which tells the caller
+            // that its own request was not sent.
             let not_sent = |error| match error {
                 RequestError::Authentication { .. } => error,
                 other => fail(other.to_string()),

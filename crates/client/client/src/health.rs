@@ -1,8 +1,9 @@
-//! Judges a cluster's health from observations. Nothing here does I/O.
+//! Decides from the collected observations whether a cluster is healthy, and whether a node is safe to
+//! stop. This module does no I/O.
 //!
 //! # Invariant
-//! Whatever could not be checked is a problem, and makes it unsafe to stop a node (guarantee
-//! `accurate-health`).
+//! Anything that could not be checked counts as a problem, and makes it unsafe to stop a node
+//! (guarantee `accurate-health`).
 
 mod links;
 #[cfg(test)]
@@ -19,46 +20,52 @@ use self::links::connected;
 pub use self::links::{Link, LinkKind, UncheckedLogin};
 use crate::metadata::TopicPartition;
 
-/// The most obstacles among the problems. A reason that names a file differs for each partition.
+/// Maximum number of [`Problem::Obstacle`]s to report. Obstacles are grouped by their reason, but a
+/// reason that contains a file name is different for every partition.
 const OBSTACLES_MAX: usize = 10;
-/// The most failing logins among the problems. One cause can affect every pair of nodes.
+/// Maximum number of failing logins between nodes to report, because a single cause, such as an
+/// expired certificate, can affect every pair of nodes.
 const LOGINS_MAX: usize = 5;
 
 /// What is known about a cluster's nodes and partitions: see [`Admin::health`](crate::Admin::health).
 #[derive(Clone, Debug, Default)]
 pub struct Health {
-    /// Whether no broker has contact with an active controller that a majority follows.
+    /// Whether the controller quorum is unavailable: no broker reaches an active controller that a
+    /// majority of the voters follows.
     pub lacks_quorum: bool,
     /// The active controller, if known.
     pub active_controller: Option<BrokerId>,
     /// The registered brokers.
     pub brokers: BTreeMap<BrokerId, NodeStatus>,
-    /// The flags of brokers, such as `maintenance`. They are no problem by themselves.
+    /// The flags of brokers, such as `maintenance`. A flag alone is not a health problem.
     pub flags: BTreeMap<BrokerId, Vec<String>>,
-    /// The hangs and demotions that brokers report of themselves; each broker's worst first.
+    /// The hangs and demotions that brokers report about themselves, with each broker's worst first.
     pub degradations: Vec<Degradation>,
-    /// The links between the nodes that respond. Apache Kafka measures none.
+    /// The network links between the responding nodes. Empty for Apache Kafka, which measures no links.
     pub links: Vec<Link>,
     /// Why replicas fail or partitions have no leader, as lowercase clauses. Each broker reports a
     /// limited number of partitions.
     pub obstacles: BTreeSet<(String, TopicPartition)>,
-    /// The replicas that have one of those obstacles, even if they are still in the ISR.
+    /// The replicas that are failing for a reason in [`Health::obstacles`], even if they are still in the ISR.
     pub failing_replicas: BTreeSet<(BrokerId, TopicPartition)>,
     /// The reassignments that have begun and make no progress, with the reasons.
     pub blocked_moves: Vec<(String, TopicPartition)>,
     /// Each Ottla broker's log directories that are `failed`, `stalled`, `full` or `demoted`, by path.
     pub degraded_dirs: BTreeMap<BrokerId, BTreeMap<String, String>>,
-    /// The brokers that have a bucket and are not known to be able to use it, with the reasons.
+    /// The brokers that cannot use their object storage bucket, or have not yet shown that they can,
+    /// with the reasons.
     pub bucket_problems: BTreeMap<BrokerId, Vec<String>>,
     /// The first problem of each mirror that has one. The text may quote the source cluster.
     pub mirror_problems: Vec<String>,
-    /// The new logins between nodes that fail, or would after a restart, as lowercase clauses.
+    /// The test logins between nodes that fail now or would fail after a restart, as lowercase
+    /// clauses. Existing connections may still work.
     pub login_problems: BTreeSet<String>,
-    /// The new logins between nodes that were neither accepted nor rejected.
+    /// The test logins between nodes that got no answer, and so were neither accepted nor rejected.
     pub unchecked_logins: BTreeSet<UncheckedLogin>,
-    /// The brokers with a stray of kind [`ottla_types::StrayKind::PossibleLoss`].
+    /// The brokers that truncated records which may have been acknowledged, and keep those records as
+    /// a stray of kind [`ottla_types::StrayKind::PossibleLoss`].
     pub possible_losses: Vec<BrokerId>,
-    /// What an operator should know, and is no problem by itself, as lowercase clauses.
+    /// Notes for the operator that do not make the cluster unhealthy, as lowercase clauses.
     pub notices: Vec<String>,
     /// The controllers; empty if the quorum could not be described.
     pub controllers: BTreeMap<BrokerId, NodeStatus>,
@@ -68,10 +75,10 @@ pub struct Health {
     pub unchecked: Vec<String>,
 }
 
-/// One thing that keeps a running broker from doing its work.
+/// A condition that keeps a running broker from working normally, such as a stalled disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Degradation {
-    /// The broker that has it.
+    /// The degraded broker.
     pub broker: BrokerId,
     /// What is wrong.
     pub kind: DegradationKind,
@@ -86,13 +93,14 @@ pub enum NodeStatus {
     Down,
     /// The node is a voter with the broker role, and its broker has yet to join the cluster.
     NotRegistered,
-    /// The node does not respond. A broker has not been fenced yet, or only the caller is cut off.
+    /// The node does not respond. Either the controller has not fenced the broker yet, or only the
+    /// caller cannot reach it.
     Unreachable,
     /// The broker responds, but its metadata is not current.
     Stale,
     /// A log directory is offline.
     FailedDisk,
-    /// The broker, or a disk of it, hangs or is demoted.
+    /// The broker or one of its disks hangs, or is demoted for being slow.
     Degraded(DegradationKind),
     /// A disk of the broker is full.
     FullDisk,
@@ -107,7 +115,7 @@ pub enum NodeStatus {
 }
 
 impl NodeStatus {
-    /// Returns the words that follow "is".
+    /// Returns the status as text that completes "broker 1 is ...", such as "down".
     pub const fn label(self) -> &'static str {
         match self {
             NodeStatus::Down => "down",
@@ -131,11 +139,11 @@ impl NodeStatus {
 /// The availability of a partition, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PartitionStatus {
-    /// The metadata is stale.
+    /// The partition's state is unknown, because the metadata is stale.
     Unknown,
-    /// It has no leader.
+    /// The partition has no leader.
     Offline,
-    /// It rejects writes with `acks=all`.
+    /// The ISR is smaller than `min.insync.replicas`, so writes with `acks=all` are rejected.
     BelowMinIsr,
     /// A replica is out of sync.
     UnderReplicated,
@@ -146,8 +154,8 @@ pub enum PartitionStatus {
 }
 
 impl PartitionStatus {
-    /// Classifies a partition by its counts of replicas. `adding` are those of `replicas` that a
-    /// reassignment adds, and that are not in sync yet.
+    /// Classifies a partition by its replica counts. `adding` is the number of replicas that a
+    /// reassignment is adding and that are not in sync yet; `replicas` includes them.
     pub const fn of(
         has_leader: bool,
         replicas: usize,
@@ -168,7 +176,7 @@ impl PartitionStatus {
         }
     }
 
-    /// Returns the words that follow "is".
+    /// Returns the status as text that completes "the partition is ...", such as "offline".
     pub const fn label(self) -> &'static str {
         match self {
             PartitionStatus::Unknown => "unknown",
@@ -181,7 +189,7 @@ impl PartitionStatus {
     }
 }
 
-/// One partition's replication.
+/// The replication state of one partition.
 #[derive(Clone, Debug)]
 pub struct PartitionHealth {
     /// The topic and index.
@@ -194,7 +202,8 @@ pub struct PartitionHealth {
     pub replicas: Vec<BrokerId>,
     /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
-    /// The other replicas that have every committed record (KIP-966); empty if they are unknown.
+    /// The eligible leader replicas: replicas outside the ISR that have every committed record
+    /// (KIP-966). Empty if they are unknown.
     pub elr: Vec<BrokerId>,
     /// `min.insync.replicas`, capped by the replication factor; `None` if it could not be read.
     pub min_isr: Option<usize>,
@@ -206,13 +215,14 @@ pub struct PartitionHealth {
 pub enum Problem {
     /// Leaders cannot be elected, and the state of the partitions is unknown.
     NoQuorum,
-    /// These brokers are impaired.
+    /// These brokers have this status, which is not `Up`.
     Brokers(NodeStatus, Vec<BrokerId>),
-    /// These controllers are impaired, and not already named as brokers.
+    /// These controllers have this status, which is not `Up`. Omits a node whose broker is already
+    /// reported as absent.
     Controllers(NodeStatus, Vec<BrokerId>),
     /// An entry of [`Health::degradations`].
     Degraded(Degradation),
-    /// These links, which all lead to one listener, are silent.
+    /// Pings on these network links get no response. All the links lead to the same listener.
     Silent(Vec<Link>),
     /// An entry of [`Health::login_problems`].
     Login(String),
@@ -222,12 +232,12 @@ pub enum Problem {
     BlockedMoves(String, Vec<TopicPartition>),
     /// Fewer brokers have registered than the caller expects.
     TooFewBrokers {
-        /// The brokers that have.
+        /// The number of brokers that have registered.
         registered: usize,
-        /// The caller's number.
+        /// The number of brokers that the caller expects.
         expected: usize,
     },
-    /// These partitions are impaired.
+    /// These partitions have this unhealthy status.
     Partitions(PartitionStatus, Vec<TopicPartition>),
     /// These brokers are in [`Health::bucket_problems`].
     Bucket(Vec<BrokerId>),
@@ -239,9 +249,9 @@ pub enum Problem {
     Unchecked(String),
     /// Without the node, too few voters would be up to date.
     WouldLoseQuorum {
-        /// The other voters that are up to date.
+        /// The number of voters that would remain and are up to date.
         remaining: usize,
-        /// All voters.
+        /// The total number of voters.
         voters: usize,
     },
     /// Without the node, these partitions would be offline or below min ISR.
@@ -254,8 +264,8 @@ impl Health {
         self.problems().is_empty()
     }
 
-    /// Returns what is wrong: the quorum first, then nodes, links, partitions, the bucket, mirrors and
-    /// gaps in the check.
+    /// Returns all problems: those of the quorum first, then those of nodes, links, partitions, the
+    /// bucket and mirrors, and finally what could not be checked.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.lacks_quorum.then_some(Problem::NoQuorum));
         let degraded = |nodes: &BTreeMap<BrokerId, NodeStatus>| {
@@ -265,7 +275,7 @@ impl Health {
         let mut brokers = degraded(&self.brokers);
         let mut controllers = degraded(&self.controllers);
         brokers.retain(|(status, id)| self.worst_degradation(*id) != Some(*status));
-        // A node with both roles is named once.
+        // Report an absent node with both roles only once, as a broker.
         controllers.retain(|(_, id)| !self.is_absent(*id));
         problems.extend(group(brokers, Problem::Brokers));
         problems.extend(group(controllers, Problem::Controllers));
@@ -294,20 +304,21 @@ impl Health {
         problems
     }
 
-    /// Returns the status that a broker's impairments give it, if it has any.
+    /// Returns the status for a broker's worst degradation, or `None` if it reports no degradation.
     pub fn worst_degradation(&self, id: BrokerId) -> Option<NodeStatus> {
         let own = self.degradations.iter().filter(|found| found.broker == id);
         own.map(|found| NodeStatus::Degraded(found.kind)).min()
     }
 
-    /// Returns whether a node's broker is in a state that explains whatever else is wrong with the node.
+    /// Returns whether a node's broker is down, not registered, unreachable or stale. Further problems
+    /// of such a node are consequences, and are not reported.
     fn is_absent(&self, id: BrokerId) -> bool {
         self.brokers
             .get(&id)
             .is_some_and(|status| *status <= NodeStatus::Stale)
     }
 
-    /// Describes the links that are not up, between the nodes that `counts` accepts.
+    /// Returns the problems of links that are not up, if `counts` is true for the nodes at both ends.
     fn link_problems(&self, counts: impl Fn(BrokerId) -> bool) -> Vec<Problem> {
         let mut silent = Vec::new();
         let mut unknown = Vec::new();
@@ -333,8 +344,8 @@ impl Health {
         problems
     }
 
-    /// Returns whether a node has responded in the role that links of this `kind` call. If not, that
-    /// says more than its links and logins could.
+    /// Returns whether a node responds as a broker (for replication links) or as a controller (for
+    /// quorum links). The links and logins of a node that does not respond are not reported.
     pub(crate) fn responds(&self, kind: LinkKind, id: BrokerId) -> bool {
         let nodes = match kind {
             LinkKind::Replication => &self.brokers,
@@ -345,8 +356,8 @@ impl Health {
             .is_some_and(|status| *status > NodeStatus::Stale)
     }
 
-    /// Describes the logins that fail, or else those without a result between the nodes that `counts`
-    /// accepts.
+    /// Returns the failing logins between nodes. If no login fails, returns the unanswered logins for
+    /// which `counts` is true for both nodes.
     fn problems_with_logins(&self, counts: impl Fn(BrokerId) -> bool) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.login_problems.iter().cloned().map(Problem::Login));
         if problems.is_empty() {
@@ -360,12 +371,13 @@ impl Health {
         problems
     }
 
-    /// Returns whether the state of a node or link, which is reported itself, explains the missing result.
+    /// Returns whether `login` got no answer because of a node or link problem that is reported
+    /// separately.
     fn explains(&self, login: &UncheckedLogin) -> bool {
         let UncheckedLogin { kind, from, to, .. } = *login;
         let links = self.broken_links(kind);
         let is_cut_off = links.iter().any(|link| link.from == from && link.to == to);
-        // Such a controller may never have started.
+        // A controller that is not a voter may never have been started.
         let is_outside_quorum =
             kind == LinkKind::Quorum && self.controllers.get(&to) == Some(&NodeStatus::NotVoter);
         is_cut_off || is_outside_quorum || self.is_absent(from) || !self.responds(kind, to)
@@ -376,9 +388,9 @@ impl Health {
         broken.filter(|link| link.kind == kind).collect()
     }
 
-    /// Returns why stopping `node` now would, or might, cost the quorum or a partition's
-    /// availability. Of the other nodes, only those count that reach each other. It is safe if the
-    /// result is empty.
+    /// Returns the reasons why stopping `node` now could lose the controller quorum or make a
+    /// partition unavailable. The node is safe to stop if the result is empty. The remaining nodes
+    /// count only if they can reach each other.
     pub fn risks_of_stopping(&self, node: BrokerId) -> Vec<Problem> {
         let mut risks = Vec::from_iter(self.lacks_quorum.then_some(Problem::NoQuorum));
         risks.extend(self.unchecked.iter().cloned().map(Problem::Unchecked));
@@ -402,8 +414,9 @@ impl Health {
             risks.push(Problem::WouldLoseQuorum { remaining, voters });
         }
         risks.extend(self.risks_to_partitions(node));
-        // A failover needs new connections, and so does the node's return. An impaired node may never
-        // finish a login, and stopping it is the remedy.
+        // Logins between nodes must work, because both the failover and the node's restart open new
+        // connections. But if `node` is not up, ignore its own unanswered logins: a degraded node may
+        // never finish a login, and stopping it is the remedy.
         let roles = [self.brokers.get(&node), self.controllers.get(&node)];
         let is_up = roles.into_iter().flatten().min() == Some(&NodeStatus::Up);
         risks.extend(self.problems_with_logins(|id| id != node || is_up));
@@ -423,7 +436,8 @@ impl Health {
             .filter(|partition| partition.isr.contains(&node))
         {
             let name = || partition.partition.clone();
-            // An impaired broker is about to leave every ISR that still lists it.
+            // Do not count a replica that is failing or whose broker is not up: it will soon leave the
+            // ISR.
             let stays = |id: &BrokerId| {
                 *id != node
                     && self.brokers.get(id) == Some(&NodeStatus::Up)
@@ -454,26 +468,28 @@ impl Health {
         risks
     }
 
-    /// Returns whether a partition takes no writes now, and `node` is to blame. A healthy node is not,
-    /// even below min ISR: the others are about to catch up with it.
+    /// Returns whether `node` is the reason why a partition accepts no writes now, so that stopping
+    /// the node would help. A healthy node is never the reason, even below min ISR, because the other
+    /// replicas are about to catch up from it.
     fn holds_up(&self, node: BrokerId, partition: &PartitionHealth, broken: &[&Link]) -> bool {
-        let cut_followers = broken.iter().filter(|link| {
+        let silent_links = broken.iter().filter(|link| {
             link.state == LinkState::Silent
                 && partition.leader == Some(link.to)
                 && link.touches(node)
         });
-        let mut cut_followers = cut_followers.map(|link| link.from);
+        let mut disconnected_followers = silent_links.map(|link| link.from);
         if partition.status == PartitionStatus::BelowMinIsr {
             self.worst_degradation(node).is_some()
-                || cut_followers.any(|id| partition.elr.contains(&id))
+                || disconnected_followers.any(|id| partition.elr.contains(&id))
         } else {
-            // With more members, the leader could go on without the follower.
+            // With an ISR larger than min ISR, the leader could drop the disconnected follower and
+            // keep accepting writes.
             Some(partition.isr.len()) == partition.min_isr
-                && cut_followers.any(|id| partition.isr.contains(&id))
+                && disconnected_followers.any(|id| partition.isr.contains(&id))
         }
     }
 
-    /// Returns whether a majority of the voters is in contact with the leader.
+    /// Returns whether a majority of the voters is in contact with the active controller.
     pub fn has_majority(controllers: &BTreeMap<BrokerId, NodeStatus>) -> bool {
         let voters = controllers
             .values()
@@ -485,7 +501,7 @@ impl Health {
     }
 }
 
-/// Returns one problem for each status, worst first.
+/// Groups `items` by their key, such as a status, and returns one problem per group in key order.
 fn group<S: Ord, T>(items: Vec<(S, T)>, problem: fn(S, Vec<T>) -> Problem) -> Vec<Problem> {
     let mut groups: BTreeMap<S, Vec<T>> = BTreeMap::new();
     for (status, item) in items {
@@ -518,7 +534,8 @@ impl Problem {
         }
     }
 
-    /// Returns what was measured, if anything. Unlike the problem's text, it changes as time passes.
+    /// Returns the measurement behind the problem, if any. It is separate from the problem's text
+    /// because it changes with every check, as in "a ping has waited for 1200 ms".
     pub fn evidence(&self) -> Option<String> {
         match self {
             Problem::Degraded(degradation) => Some(degradation.evidence.clone()),
@@ -534,7 +551,8 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = self.partitions().len();
-        let (plural, are) = if count == 1 { ("", "is") } else { ("s", "are") };
+        let plural = if count == 1 { "" } else { "s" };
+        let are = if count == 1 { "is" } else { "are" };
         match self {
             Problem::NoQuorum => f.write_str("the controller quorum is unavailable"),
             Problem::Brokers(status, ids) => write_nodes(f, "broker", ids, *status),
@@ -543,17 +561,15 @@ impl fmt::Display for Problem {
                 write_nodes(f, "broker", &[*broker], NodeStatus::Degraded(*kind))
             }
             Problem::Silent(links) => {
-                let callers = Vec::from_iter(links.iter().map(|link| link.from));
-                links.first().map_or(
-                    Ok(()),
-                    |Link {
-                         kind, to, address, ..
-                     }| {
-                        let role = kind.role();
-                        let callers = nodes(kind.role(), &callers);
-                        write!(f, "{callers} cannot reach {role} {to} at {address}")
-                    },
-                )
+                let Some(Link {
+                    kind, to, address, ..
+                }) = links.first()
+                else {
+                    return Ok(());
+                };
+                let role = kind.role();
+                let callers = nodes(role, &Vec::from_iter(links.iter().map(|link| link.from)));
+                write!(f, "{callers} cannot reach {role} {to} at {address}")
             }
             Problem::Obstacle(reason, _) => f.write_str(reason),
             Problem::BlockedMoves(reason, _) => {

@@ -2,7 +2,7 @@
 //!
 //! The crate depends on no server code and works with both Ottla and Apache Kafka.
 //!
-//! | to | see | run |
+//! | Task | API | Example |
 //! |---|---|---|
 //! | produce without duplicates or reordering | [`Producer`] | `--example produce` |
 //! | compress (gzip, snappy, lz4, zstd) | [`ProducerConfig::compression`] | `--example produce` |

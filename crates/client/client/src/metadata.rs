@@ -198,7 +198,7 @@ fn updated_topic(
 ) -> Topic {
     let id = TopicId::new(received.topic_id);
     let error = code(received.error_code);
-    // A recreated topic has a new id, and its leader epochs restart (guarantee `epoch-fencing`).
+    // A recreated topic has a new id, and its leader epochs restart, so forget the old epochs.
     let known = known.filter(|known| known.id == id);
     let partitions = received.partitions.iter().map(|partition| {
         let ids = |nodes: &[messages::BrokerId]| nodes.iter().map(|id| BrokerId(id.0)).collect();

@@ -31,7 +31,7 @@ pub enum OffsetSpec {
     MaxTimestamp,
     /// The first offset on the leader's disk (KIP-405).
     EarliestLocal,
-    /// The last offset in the bucket (KIP-1005).
+    /// The last offset in tiered storage (KIP-1005).
     LatestTiered,
     /// The first record with at least this timestamp, in Unix milliseconds.
     Timestamp(i64),
@@ -157,7 +157,7 @@ pub(crate) async fn find_beginning(
     results
 }
 
-/// An OffsetForLeaderEpoch result: the largest epoch up to the requested one, and its end offset.
+/// An OffsetForLeaderEpoch result: the largest epoch up to the requested epoch, and its end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EpochEnd {
     pub(crate) epoch: i32,

@@ -1,4 +1,4 @@
-//! Finds the open transactions that keep `read_committed` consumers from reading on (KIP-98).
+//! Finds the open transactions that block `read_committed` consumers (KIP-98).
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -16,30 +16,33 @@ use crate::{
     offsets::{IsolationLevel, OffsetSpec},
 };
 
-/// A younger transaction does not count as blocking, because a busy producer always has one open.
+/// Minimum age at which an open transaction counts as blocking. A busy producer almost always has a
+/// younger transaction open, which is normal.
 const BLOCKING_AGE_MS: i64 = 5_000;
 
 /// An open transaction at which a group's `read_committed` consumers stop.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BlockingTransaction {
-    /// `None` if no coordinator reports the producer, or without READ on the topic and DESCRIBE on
-    /// the transactional id.
+    /// The transactional id. `None` if no coordinator reports the producer, or if the caller lacks
+    /// READ on the topic or DESCRIBE on the transactional id.
     pub transactional_id: Option<String>,
-    /// The start in Unix milliseconds, if the coordinator tracks this transaction.
+    /// The transaction's start time in Unix milliseconds, if the coordinator tracks this transaction.
     pub start_time_ms: Option<i64>,
-    /// The offsets from the last stable offset to the high watermark.
+    /// Each blocked partition, with the offset range from its last stable offset to its high
+    /// watermark.
     pub partitions: BTreeMap<TopicPartition, Range<i64>>,
 }
 
 impl Admin {
-    /// Returns the offsets from the last stable offset to the high watermark, of those partitions
-    /// that have any and whose leader responds. Both are read now.
+    /// Returns each partition's offset range from the last stable offset to the high watermark.
+    /// Omits a partition if the range is empty or the leader does not respond.
     pub fn unstable_offsets(
         &self,
         partitions: Vec<TopicPartition>,
     ) -> BoxFuture<'_, BTreeMap<TopicPartition, Range<i64>>> {
         async move {
-            // In the other order, records that arrive in between would count as unstable.
+            // Read the high watermark before the last stable offset. Otherwise records that arrive
+            // between the two requests would count as unstable.
             let ends = self.ends(partitions, IsolationLevel::ReadUncommitted).await;
             let known = ends.keys().cloned().collect();
             let stable = self.ends(known, IsolationLevel::ReadCommitted).await;
@@ -61,7 +64,8 @@ impl Admin {
         async move {
             let partitions = committed.keys().cloned().collect();
             let mut unstable = self.unstable_offsets(partitions).await;
-            // A group that has committed beyond the last stable offset reads uncommitted records.
+            // A group that committed past the last stable offset uses `read_uncommitted`, and so is
+            // not blocked.
             unstable.retain(|key, range| committed.get(key) <= Some(&Some(range.start)));
             if unstable.is_empty() {
                 return Vec::new();
@@ -83,7 +87,7 @@ impl Admin {
                 self.with_start_time(blocking)
             });
             let mut found = join_all(described).await;
-            // Drop the transactions that have ended meanwhile.
+            // Drop the transactions that ended during these requests, and those that are too young.
             let stable = self.ends(partitions, IsolationLevel::ReadCommitted).await;
             let now_ms = wall_clock_ms();
             found.retain_mut(|blocking| {
@@ -113,7 +117,7 @@ impl Admin {
             .collect()
     }
 
-    /// Returns the ids of the coordinators that respond.
+    /// Returns the transactional id of each producer id, from all coordinators that respond.
     async fn transactional_ids(&self) -> BTreeMap<ProducerId, String> {
         let brokers = self.broker_ids().await.unwrap_or_default().into_iter();
         let listed = join_all(brokers.map(|broker| self.list_transactions_on(broker))).await;
@@ -125,7 +129,8 @@ impl Admin {
     async fn with_start_time(&self, mut blocking: BlockingTransaction) -> BlockingTransaction {
         if let Some(id) = &blocking.transactional_id
             && let Ok(described) = self.describe_transaction(id).await
-            // Otherwise the transaction hangs, and the time is that of a later one (KIP-664).
+            // If the coordinator lists none of the blocked partitions, the transaction is hanging
+            // (KIP-664), and the coordinator's start time belongs to a later transaction.
             && described.partitions.iter().any(|key| blocking.partitions.contains_key(key))
         {
             blocking.start_time_ms = described.start_time_ms;

@@ -14,7 +14,7 @@ use super::{Admin, AdminError, route::check_response};
 pub struct ConnectedClients {
     /// One row for all connections with the same principal, address, client id and software.
     pub clients: Vec<DescribedClient>,
-    /// A sentence for each reason why clients may be missing.
+    /// One sentence for each reason why `clients` may be incomplete, such as an unreachable broker.
     pub gaps: Vec<String>,
 }
 

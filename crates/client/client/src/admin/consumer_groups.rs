@@ -12,7 +12,8 @@ use crate::{
     cluster::Lane, error::code, group::Coordinator, leaders::text, metadata::TopicPartition,
 };
 
-/// Defines the method for one of the two APIs, whose message types have the same field names.
+/// Defines a method that describes a group with ConsumerGroupDescribe or ShareGroupDescribe. The two
+/// APIs have different message types with the same field names.
 macro_rules! describe {
     ($method:ident, $request:ident, $kind:ident $(, $instance_id:ident)?) => {
         pub(super) async fn $method(

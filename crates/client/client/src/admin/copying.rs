@@ -28,26 +28,28 @@ use crate::{
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 const METADATA_BYTES: i32 = 8 << 20;
+/// A snapshot counts as corrupt if this many bytes of it contain no complete batch.
+const SNAPSHOT_BATCH_BYTES_MAX: usize = 64 << 20;
 
-/// Where a copy of one partition ends.
+/// The position from which to continue copying one partition.
 #[derive(Clone, Debug)]
 pub struct LogPosition {
-    /// The partition on the cluster that is read.
+    /// The partition on the source cluster.
     pub partition: TopicPartition,
-    /// The topic's id, so that a new topic of the same name is not read.
+    /// The topic's id, which prevents reading from a recreated topic of the same name.
     pub topic_id: Option<TopicId>,
     /// The next offset to fetch.
     pub offset: i64,
-    /// The leader epoch of the last batch before it.
+    /// The leader epoch of the last batch before `offset`, used to detect truncation (KIP-320).
     pub last_epoch: Option<i32>,
 }
 
 /// The size and duration of a fetch.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
-    /// For all partitions together. The first batch may exceed both limits.
+    /// Maximum bytes for all partitions together. The first batch is returned even if it is larger.
     pub bytes: i32,
-    /// For one partition.
+    /// Maximum bytes for one partition. The response's first batch is returned even if it is larger.
     pub partition_bytes: i32,
     /// How long the broker waits for a record.
     pub wait: Duration,
@@ -60,7 +62,8 @@ pub struct FetchedLog {
     pub high_watermark: i64,
     /// Batches as they are stored. The last one may be incomplete.
     pub batches: Bytes,
-    /// Set if the leader's log differs from the copy, at this offset or before (KIP-320).
+    /// Set if the leader's log has diverged from the caller's copy. The logs differ from this offset
+    /// on, or from an earlier offset (KIP-320).
     pub diverges_at: Option<i64>,
 }
 
@@ -113,7 +116,7 @@ impl Admin {
         }
         let result = |position: &LogPosition| {
             let (name, id) = topic_key(position, version);
-            // A broker that throttles the client leaves all partitions out.
+            // A throttled fetch gets a response without any partitions.
             let Some(row) = rows.get(&(name, id, position.partition.partition)) else {
                 return Err(ErrorCode::ThrottlingQuotaExceeded);
             };
@@ -126,11 +129,12 @@ impl Admin {
         Ok(positions.iter().map(result).collect())
     }
 
-    /// Passes the committed batches of Kafka's metadata log to `visit`, those of its snapshot first.
-    /// `address` is the controller listener of the active controller, which demands ClusterAction.
+    /// Passes each committed batch of Apache Kafka's metadata log to `visit`, starting with the
+    /// batches of the latest snapshot. `address` is the controller listener of the active
+    /// controller. The caller needs the CLUSTER_ACTION permission.
     ///
     /// # Errors
-    /// The controller is not the active one, refuses, or does not respond.
+    /// The controller is not the active controller, rejects the request, or does not respond.
     pub async fn read_metadata_log(
         &self,
         address: &str,
@@ -232,14 +236,15 @@ impl Admin {
             if position >= row.size && unread.is_empty() {
                 return Ok(());
             }
-            if row.unaligned_records.is_empty() || unread.len() >> 26 > 0 {
+            if row.unaligned_records.is_empty() || unread.len() >= SNAPSHOT_BATCH_BYTES_MAX {
                 return Err(missing_in_response("a whole snapshot"));
             }
         }
     }
 }
 
-/// Returns the name and the id by which a request or response of this version knows the topic.
+/// Returns the topic name and topic id fields for a Fetch of this `version`. Only one of the two
+/// identifies the topic, and the other is empty.
 fn topic_key(position: &LogPosition, version: i16) -> (&str, Uuid) {
     match position.topic_id.filter(|_| version > LAST_BY_NAME) {
         Some(id) => ("", id.uuid()),
@@ -247,7 +252,8 @@ fn topic_key(position: &LogPosition, version: i16) -> (&str, Uuid) {
     }
 }
 
-/// Keeps the order of `positions`, in which the broker fills the response.
+/// Builds a Fetch request that lists the partitions in the order of `positions`. The order matters,
+/// because the broker serves partitions in that order until the response is full.
 fn request(
     positions: &[LogPosition],
     limits: FetchLimits,

@@ -1,4 +1,4 @@
-//! Merges the brokers' histories of events (ADR 40).
+//! Fetches and merges the brokers' event histories, for `ottla cluster events` (ADR 40).
 
 use std::{
     cmp::Reverse,
@@ -17,18 +17,20 @@ use ottla_wire::messages::{
 use super::{Admin, AdminError, route::check_response};
 use crate::{cluster::Lane, error::RequestError};
 
-/// The longest wait for a broker. The history matters most when some do not respond.
+/// How long to wait for each broker's events. It is short, because operators need the history most
+/// during an outage, when some brokers do not respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Replicas rejoin the ISR in many steps. Those within this time are shown as one event.
+/// ISR changes with the same message within this time are shown as one event, because the replicas of
+/// a restarted broker rejoin their ISRs in many small steps.
 const COMBINE_MS: u64 = 10_000;
 const NAMED_TOPICS_MAX: usize = 3;
 
-/// Selects events. Empty fields match all.
+/// A filter for [`Admin::describe_events`]. An empty field matches every event.
 #[derive(Clone, Debug, Default)]
 pub struct EventFilter {
-    /// The earliest Unix time.
+    /// The time of the earliest event to return, in Unix milliseconds.
     pub since_ms: i64,
-    /// The kinds to read.
+    /// The kinds of events to return.
     pub kinds: Vec<EventKind>,
     /// A node that the event is about.
     pub node: Option<i32>,
@@ -36,22 +38,23 @@ pub struct EventFilter {
     pub topic: String,
     /// The group that the event is about.
     pub group: String,
-    /// How many of the newest events to read, of each kind, severity and principal.
+    /// The number of newest events to return for each combination of kind, severity and principal.
     pub limit: usize,
 }
 
 /// The events that the reachable brokers remember.
 #[derive(Clone, Debug, Default)]
 pub struct EventHistory {
-    /// Oldest first, and each only once.
+    /// The events, oldest first. An event that several brokers saw appears once.
     pub events: Vec<ClusterEvent>,
     /// The brokers whose events are missing, with the reason.
     pub unreachable: BTreeMap<BrokerId, String>,
     /// Whether there are older events than the limit allows.
     pub is_limited: bool,
-    /// Events up to this Unix time may have been evicted; `None` if none in the period was.
+    /// Brokers may have evicted events up to this time, in Unix milliseconds. `None` if no event in
+    /// the requested period was evicted.
     pub trimmed_ms: Option<i64>,
-    /// Whether an event with too many topics to name them all may also match.
+    /// Whether a matching event may be missing, because it affected too many topics to list them all.
     pub has_unnamed_topics: bool,
 }
 
@@ -73,7 +76,7 @@ impl Admin {
             .with_group(filter.group.clone().into());
         Box::pin(async move {
             let timeout = self.timeout.min(TIMEOUT);
-            // After a failure, the brokers that are already known are asked.
+            // If the metadata refresh fails, ask the brokers in the cached metadata.
             let _ = self.cluster.refresh(Instant::now() + timeout / 3).await;
             let brokers = self.brokers(self.deadline()).await?;
             let request = &request;
@@ -123,7 +126,8 @@ fn merge(
             Err(error) => drop(history.unreachable.insert(broker, error.to_string())),
         }
     }
-    // The best witness of an event is the first one that was in contact with the controller.
+    // Several brokers report the same event. Keep the earliest report, preferring brokers that were
+    // connected to the controller when the event happened.
     let events = &mut history.events;
     let mut seen = BTreeSet::new();
     events.sort_by_key(|event| (event.late, event.time_ms));
@@ -140,12 +144,14 @@ fn merge(
     history
 }
 
-/// Keeps `limit` events, and returns whether there were more. The class that has the most loses its
-/// oldest, so a flood of rebalances hides no failure. The classes are the pools of a broker
-/// (guarantee `tenant-fairness`). Within a class, the same applies to principals.
+/// Reduces `events` to at most `limit`, and returns whether any were dropped.
+///
+/// Drops events from the [`EventClass`] that has the most, so that a flood of rebalances cannot hide a
+/// broker failure. Within a class, drops the oldest event of the principal that has the most
+/// (guarantee `tenant-fairness`).
 pub fn limit_events(events: &mut Vec<ClusterEvent>, limit: usize) -> bool {
     let by_principal = ranks(events.iter().map(|event| (class(event), &*event.principal)));
-    // From here on, the events that are dropped first come first.
+    // Sort the indexes of the events so that the first events to drop come first.
     let mut order = Vec::from_iter(0..events.len());
     order.sort_unstable_by_key(|at| (Reverse(by_principal[*at]), *at));
     let by_class = ranks(order.iter().map(|at| class(&events[*at])));
@@ -158,13 +164,14 @@ pub fn limit_events(events: &mut Vec<ClusterEvent>, limit: usize) -> bool {
     !dropped.is_empty()
 }
 
-/// Returns the class of an event, or the name of an unknown kind, which is a class of its own.
+/// Returns the class of an event. For an unknown event kind, returns the kind's name as `Err`, so that
+/// each unknown kind counts as a separate class.
 fn class(event: &ClusterEvent) -> Result<EventClass, &str> {
     let kind: EventKind = event.kind.parse().map_err(|_| &*event.kind)?;
     Ok(kind.class(event.severity.parse().ok()))
 }
 
-/// Returns for each key how many later ones are equal to it.
+/// Returns, for each key, the number of equal keys after it: `[a, b, a]` gives `[1, 0, 0]`.
 fn ranks<K: Ord>(keys: impl DoubleEndedIterator<Item = K>) -> Vec<usize> {
     let mut counts = BTreeMap::new();
     let mut ranks = Vec::new();
@@ -193,7 +200,8 @@ impl EventHistory {
     }
 }
 
-/// Combines the steps of an ISR change, and adds each event's partitions to its message.
+/// Prepares events for display: merges similar ISR changes that happened close together, and appends
+/// the affected partitions to each event's message.
 pub fn summarize_events(events: Vec<ClusterEvent>) -> Vec<ClusterEvent> {
     let is_isr_change = |event: &ClusterEvent| event.kind.parse() == Ok(EventKind::Isr);
     let mut combined: Vec<ClusterEvent> = Vec::new();
@@ -255,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn witnesses_are_merged_and_steps_are_combined() {
+    fn reports_of_one_event_are_deduplicated_and_isr_changes_are_combined() {
         let event = |id: &'static str, time_ms, late| {
             let orders = EventPartitions::default().with_topic("orders".into());
             ClusterEvent::default()
@@ -296,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_one_class_hides_no_other() {
+    fn the_limit_drops_events_of_the_most_frequent_class_first() {
         let kinds = ["node", "leader", "admin"]
             .into_iter()
             .chain(["rebalance"; 20]);

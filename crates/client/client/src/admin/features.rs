@@ -147,7 +147,8 @@ impl Admin {
                 }
                 row
             });
-            // Version 0 has no dry run. Encoding then fails, so the update cannot be applied.
+            // Version 0 lacks `validate_only`. Setting it makes encoding fail in that version, so a
+            // dry run can never be applied by mistake.
             UpdateFeaturesRequest::default()
                 .with_timeout_ms(self.timeout_ms())
                 .with_feature_updates(rows.collect())

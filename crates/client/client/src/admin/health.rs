@@ -1,7 +1,8 @@
-//! Gathers the evidence for [`Health`], from every broker.
+//! Queries every broker to build a [`Health`] report.
 //!
-//! A broker's metadata lags a failure by seconds, and stands still without a quorum. So a node counts
-//! as up only if it has responded, to this client or to the active controller, since the check began.
+//! A broker's metadata shows a failure only after seconds, and never changes without a controller
+//! quorum. A node therefore counts as up only if it has responded, to this client or to the active
+//! controller, since the check began.
 
 mod reports;
 
@@ -32,37 +33,41 @@ use crate::{
 
 /// A broker that does not respond to a small request within this time is unreachable.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(3);
-/// The limit for responses that list every partition.
+/// Timeout for requests whose response lists every partition.
 const LISTING_LIMIT: Duration = Duration::from_secs(10);
-/// How long the quorum gets to show that it works. Kafka's idle voters fetch every 500 ms.
+/// How long to wait for proof that the controller quorum works. It must be well above 500 ms, the
+/// interval at which Kafka's idle voters fetch.
 const QUORUM_LIMIT: Duration = Duration::from_secs(2);
-/// Its second chance beside a saturated broker, whose disk the metadata log may share.
+/// How long to wait for the controller quorum in a second check, if a broker reports saturation. The
+/// metadata log may be on that broker's overloaded disk, and so be slow without having failed.
 const SATURATED_QUORUM_LIMIT: Duration = Duration::from_secs(10);
 const QUORUM_POLL: Duration = Duration::from_millis(50);
-/// How long a link gets for its first ping, or for a late one. By then a dead one is silent.
+/// How long to wait for a network link whose state is unknown because its ping is still unanswered.
+/// After this time, the brokers report a dead link as silent.
 const LINKS_LIMIT: Duration = Duration::from_secs(3);
-/// How long a silent link gets. The node at its end may have only just returned.
+/// How long to wait for a silent network link to recover, in case its target has just restarted.
 const SILENT_LIMIT: Duration = Duration::from_secs(1);
 const LINKS_POLL: Duration = Duration::from_millis(100);
 const TOPICS_PER_REQUEST: usize = 1000;
 
-/// What one responding broker knows.
+/// The results of querying one broker that responded.
 #[derive(Default)]
 struct Probe {
     fenced: Vec<BrokerId>,
     has_failed_disk: bool,
-    /// The topics of its replicas, including those that the caller may not describe.
+    /// The topics of the broker's replicas, including topics that the caller may not describe.
     topics: BTreeSet<Arc<str>>,
-    /// The default if the broker lacks the API.
+    /// The broker's report about itself; empty if the broker does not support DescribeHealth.
     own: DescribeHealthResponse,
-    /// The active controller and all controllers, if a majority has confirmed the former.
+    /// The active controller and each controller's status. `None` unless the active controller has
+    /// heard from a majority of the voters.
     quorum: Option<(BrokerId, BTreeMap<BrokerId, NodeStatus>)>,
     is_stale: bool,
     unchecked: Vec<String>,
 }
 
 impl Probe {
-    /// Returns whether the broker or a controller lacked the latest metadata when the time was up.
+    /// Returns whether the broker or a controller still lacked the latest metadata at the timeout.
     fn found_lag(&self) -> bool {
         let mut controllers = self.quorum.iter().flat_map(|(_, all)| all.values());
         self.is_stale
@@ -72,9 +77,10 @@ impl Probe {
 }
 
 impl Admin {
-    /// Checks the quorum, every broker, link and partition. It takes about 0.1 s on a healthy Ottla
-    /// cluster, and about 3 s if nodes or links do not respond. Beside a saturated disk it waits up to
-    /// 10 s for the quorum. Failures are part of the result.
+    /// Checks the controller quorum and every broker, network link and partition. Failures to check
+    /// something are part of the result. The call takes about 0.1 s on a healthy Ottla cluster, and
+    /// about 3 s if nodes or links do not respond. If a broker's disk is saturated, the call waits up
+    /// to 10 s more for the quorum.
     ///
     /// The caller needs DESCRIBE on the cluster and on all topics. Only Ottla brokers
     /// report links, hangs, a full disk or a controlled shutdown.
@@ -120,8 +126,8 @@ impl Admin {
         })
     }
 
-    /// Returns why the metadata of the broker that serves this client is stale, if that broker
-    /// knows it to be. It costs one round trip.
+    /// Asks one broker whether it knows that its metadata is stale, and returns the reason if so. The
+    /// call costs one round trip.
     pub fn staleness(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async move {
             let admin = self.clone().timeout(self.timeout.min(RESPONSE_LIMIT));
@@ -130,7 +136,8 @@ impl Admin {
         })
     }
 
-    /// Returns [`Health::flags`]; none without DESCRIBE on the cluster.
+    /// Returns each broker's flags, as in [`Health::flags`]. The result is empty if the caller lacks
+    /// DESCRIBE on the cluster.
     ///
     /// # Errors
     /// No broker responded.
@@ -150,11 +157,12 @@ impl Admin {
         Ok(degraded_dirs(&admin.describe_health(Duration::ZERO).await?))
     }
 
-    /// Returns only the [`Health::degradations`], [`Health::possible_losses`] and [`Health::links`]
-    /// of those `brokers` that respond. It costs one round trip.
+    /// Returns a partial [`Health`] with what `brokers` report about themselves, such as
+    /// [`Health::degradations`], [`Health::possible_losses`] and [`Health::links`]. Omits brokers that
+    /// do not respond. The call costs one round trip.
     pub fn self_reports(&self, brokers: Vec<BrokerId>) -> BoxFuture<'_, Health> {
         Box::pin(async move {
-            // A client that has made no request yet knows no addresses. Without them, no broker responds.
+            // Fetch the metadata first, because a new client does not know the brokers' addresses yet.
             let _ = self.brokers(self.deadline()).await;
             let calls = brokers.into_iter().map(|id| async move {
                 let admin = self.pinned_to(id).timeout(self.timeout);
@@ -169,8 +177,9 @@ impl Admin {
         })
     }
 
-    /// Sets [`Health::links`] for the nodes that `health` lists as responding, and adds the voters'
-    /// brokers that have not registered. It waits at most `limit` for the links that are not up.
+    /// Fills in [`Health::links`] for the nodes that `health` lists as responding. Also adds a broker
+    /// as not registered if its node is a voter with the broker role but is missing from `health`.
+    /// Waits at most `limit` for links that are not up.
     pub fn add_links<'a>(&'a self, health: &'a mut Health, limit: Duration) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let began = Instant::now();
@@ -199,14 +208,15 @@ impl Admin {
         })
     }
 
-    /// Returns false if a broker did not report its links.
+    /// Asks each responding broker for its network links, and stores them in `health`. Returns false
+    /// if a broker did not report its links.
     async fn read_links(&self, health: &mut Health) -> bool {
         let mut brokers = Vec::from_iter(health.brokers.keys().copied());
         brokers.retain(|id| health.responds(LinkKind::Replication, *id));
-        let fittest = brokers.iter().copied().max_by_key(|id| health.brokers[id]);
+        let healthiest = brokers.iter().copied().max_by_key(|id| health.brokers[id]);
         let calls = brokers.iter().map(|id| async move {
             let request =
-                DescribeHealthRequest::default().with_include_voters(fittest == Some(*id));
+                DescribeHealthRequest::default().with_include_voters(healthiest == Some(*id));
             self.pinned_to(*id).request_health(request).await
         });
         let mut links = Vec::new();
@@ -235,7 +245,8 @@ impl Admin {
         is_complete
     }
 
-    /// Returns [`Health::blocked_moves`]; none where the cluster has no balancer.
+    /// Returns the reassignments that make no progress, as in [`Health::blocked_moves`]. The result
+    /// is empty if the cluster has no balancer.
     ///
     /// # Errors
     /// The active controller did not respond.
@@ -257,9 +268,9 @@ impl Admin {
         Ok(blocked.collect())
     }
 
-    /// Returns the reasons to distrust the metadata, by broker: every broker that it lists as live
-    /// must respond, and confirm its metadata with the quorum. Unlike [`Admin::staleness`], this
-    /// notices a failure that the cluster has not detected yet.
+    /// Asks every broker that the metadata lists as live to confirm its metadata with the controller
+    /// quorum. Returns the brokers that are unreachable or stale, each with a reason. Unlike
+    /// [`Admin::staleness`], this finds failures that the cluster itself has not detected yet.
     pub fn doubts(&self) -> BoxFuture<'_, BTreeMap<BrokerId, (NodeStatus, String)>> {
         Box::pin(async move {
             let ids = Vec::from_iter(self.cluster.metadata().brokers.keys().copied());
@@ -277,7 +288,7 @@ impl Admin {
         })
     }
 
-    /// Returns a client that sends each request once, to `broker`.
+    /// Returns a client that sends every request to `broker`, without retries.
     fn pinned_to(&self, broker: BrokerId) -> Admin {
         let mut admin = self.clone().timeout(RESPONSE_LIMIT);
         admin.pinned = Some(broker);
@@ -290,7 +301,8 @@ impl Admin {
         self.brokers(deadline).await
     }
 
-    /// Gives the broker `confirm` to commit an entry to the metadata log and read it back.
+    /// Sends DescribeHealth. Unless `confirm` is zero, the broker first proves that its metadata is
+    /// current: it commits an entry to the metadata log and waits up to `confirm` to read it back.
     async fn describe_health(
         &self,
         confirm: Duration,
@@ -313,7 +325,7 @@ impl Admin {
         }
     }
 
-    /// Leaves out the brokers that do not respond.
+    /// Queries all brokers in `ids` concurrently, and returns the results of those that respond.
     async fn probe_all(
         &self,
         ids: &[BrokerId],
@@ -329,7 +341,8 @@ impl Admin {
         join_all(probes).await.into_iter().flatten().collect()
     }
 
-    /// Fails if the broker does not respond.
+    /// Queries one broker about itself, its disks and the controller quorum. Fails if the broker does
+    /// not respond.
     async fn probe(
         self,
         id: BrokerId,
@@ -367,8 +380,9 @@ impl Admin {
         Ok(probe)
     }
 
-    /// Polls until the leader has heard from every voter since `began`, or the time is up. Returns
-    /// `None` without a majority.
+    /// Polls until the active controller has heard from every voter since `began`, for at most
+    /// `limit`. Returns the active controller and each controller's status, or `None` if it has not
+    /// heard from a majority.
     async fn confirm_quorum(
         &self,
         began: Instant,
@@ -381,7 +395,7 @@ impl Admin {
             let quorum = self.describe_quorum().await?;
             let committed = *committed.get_or_insert(quorum.high_watermark);
             let statuses = quorum.statuses(elapsed, committed);
-            // A voter that has been silent for long is not worth the wait.
+            // Stop early if the only missing voters have been silent for longer than RESPONSE_LIMIT.
             let is_settled = statuses == quorum.statuses(RESPONSE_LIMIT.max(elapsed), 0);
             if is_settled || Instant::now() >= deadline {
                 let leader = quorum.leader.filter(|_| Health::has_majority(&statuses));
@@ -391,14 +405,14 @@ impl Admin {
         }
     }
 
-    /// Adds the partitions. `stored` are the topics that were found on the brokers' disks.
+    /// Adds the state of every partition to `health`. `stored` are the topics that were found on the brokers' disks.
     async fn survey_topics(
         &self,
         health: &mut Health,
         mut stored: BTreeSet<&Arc<str>>,
     ) -> Result<(), AdminError> {
         let mut metadata = self.describe_topics(None).await?;
-        // The others are either hidden by an ACL or have just been deleted.
+        // A topic that is on disk but not in the metadata is hidden by an ACL, or was just deleted.
         stored.retain(|name| !metadata.topics.contains_key(*name));
         if !stored.is_empty() {
             let names = Vec::from_iter(stored.iter().map(|name| &***name));
@@ -425,29 +439,12 @@ impl Admin {
             }
             for (index, state) in &topic.partitions {
                 let partition = TopicPartition::new(Arc::clone(name), *index);
-                let (adding, removing) = moving.get(&partition).map_or((0, 0), |reassignment| {
-                    let behind = reassignment
-                        .adding
-                        .iter()
-                        .filter(|id| !state.isr.contains(id));
-                    (behind.count(), reassignment.removing.len())
-                });
-                let replicas = state.replicas.len();
-                let in_sync = state.isr.len();
-                let factor = replicas.saturating_sub(adding.max(removing));
-                let min_isr = min_isrs.get(&**name).map(|min| factor.min(*min));
-                let is_led = state.leader.is_some();
-                let min = min_isr.unwrap_or(1);
-                health.partitions.push(PartitionHealth {
-                    status: PartitionStatus::of(is_led, replicas, in_sync, adding, min),
-                    leader: state.leader,
-                    replicas: state.replicas.clone(),
-                    isr: state.isr.clone(),
-                    elr: Vec::new(),
-                    partition,
-                    min_isr,
-                });
-                // Kafka lists fenced brokers only since 4.0.
+                let reassignment = moving.get(&partition);
+                let min_isr = min_isrs.get(&**name).copied();
+                let found = partition_health(partition, state, reassignment, min_isr);
+                health.partitions.push(found);
+                // A replica's broker that the metadata omits is down. Kafka before 4.0 has no other
+                // way to list fenced brokers.
                 for id in state
                     .replicas
                     .iter()
@@ -477,8 +474,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Only a partition below min ISR has an ELR. If it cannot be read, fewer replicas count as
-    /// successors, which errs on the safe side.
+    /// Fills in the eligible leader replicas (ELR), which only partitions below min ISR have. If the
+    /// request fails, the ELRs stay empty, which can only make a node look less safe to stop.
     async fn add_elrs(&self, partitions: &mut [PartitionHealth]) {
         let short = partitions
             .iter()
@@ -496,8 +493,8 @@ impl Admin {
         }
     }
 
-    /// Returns `min.insync.replicas` of the topics whose configs the caller may read, and removes
-    /// those from `metadata` that have been deleted since.
+    /// Returns `min.insync.replicas` of each topic whose configs the caller may read. Removes topics
+    /// from `metadata` if they turn out to have been deleted.
     async fn min_isrs(
         &self,
         metadata: &mut Metadata,
@@ -527,8 +524,36 @@ impl Admin {
     }
 }
 
-/// Adds the quorum and the nodes. Returns the broker with the most recent metadata, unless all are
-/// stale.
+/// Classifies one partition. `min_isr` is the topic's `min.insync.replicas`, if it is known.
+fn partition_health(
+    partition: TopicPartition,
+    state: &crate::Partition,
+    reassignment: Option<&crate::Reassignment>,
+    min_isr: Option<usize>,
+) -> PartitionHealth {
+    let adding = reassignment.map_or(0, |moving| {
+        let out_of_sync = moving.adding.iter().filter(|id| !state.isr.contains(id));
+        out_of_sync.count()
+    });
+    let removing = reassignment.map_or(0, |moving| moving.removing.len());
+    let replicas = state.replicas.len();
+    let in_sync = state.isr.len();
+    let factor = replicas.saturating_sub(adding.max(removing));
+    let min_isr = min_isr.map(|min| factor.min(min));
+    let has_leader = state.leader.is_some();
+    PartitionHealth {
+        status: PartitionStatus::of(has_leader, replicas, in_sync, adding, min_isr.unwrap_or(1)),
+        leader: state.leader,
+        replicas: state.replicas.clone(),
+        isr: state.isr.clone(),
+        elr: Vec::new(),
+        partition,
+        min_isr,
+    }
+}
+
+/// Adds the state of the controller quorum and of each node to `health`. Returns the broker with the
+/// most recent metadata, or `None` if every broker's metadata is stale.
 fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Option<BrokerId> {
     let current = || probes.iter().filter(|(_, probe)| !probe.is_stale);
     let is_leader =
@@ -596,8 +621,8 @@ fn flags(response: &DescribeHealthResponse) -> BTreeMap<BrokerId, Vec<String>> {
     flags
 }
 
-/// Describes the partitions that acknowledge with fewer copies than their topic's config shows
-/// (guarantee `acked-means-replicated`).
+/// Returns a notice if any partition's replication factor is below its topic's `min.insync.replicas`.
+/// Such a partition acknowledges writes with fewer replicas than the config suggests.
 fn capped_min_isr(
     partitions: &[PartitionHealth],
     configured: &BTreeMap<String, usize>,
@@ -624,8 +649,9 @@ fn degraded_dirs(response: &DescribeHealthResponse) -> BTreeMap<String, String> 
 }
 
 impl QuorumDescription {
-    /// Returns the status of each controller. A voter is up if the leader has heard from it within
-    /// `silence_max`, and its log reaches `committed`. No two nodes' clocks are compared.
+    /// Returns the status of each controller. A voter is up if the active controller has heard from
+    /// it within `silence_max`, and the voter's log reaches offset `committed`. Only timestamps from
+    /// the active controller's clock are compared, so clock skew does not matter.
     pub fn statuses(
         &self,
         silence_max: Duration,
@@ -652,7 +678,8 @@ impl QuorumDescription {
             };
             (voter.id, status)
         });
-        // Every controller has an endpoint, also one that is not even an observer.
+        // Use the endpoints to find non-voters, because a new controller has an endpoint even before
+        // it is listed as an observer.
         let joining = self.endpoints.keys().map(|id| (*id, NodeStatus::NotVoter));
         joining.chain(voters).collect()
     }

@@ -40,7 +40,7 @@ const BATCH_BYTES_MAX: usize = 128 << 20;
 pub struct FetchedBatches {
     /// Consecutive record batches. The last one may be incomplete.
     pub bytes: Bytes,
-    /// The transactions to hide, as `(producer id, first offset)`.
+    /// The aborted transactions, whose records must be skipped, as `(producer id, first offset)`.
     pub aborted: Vec<(i64, i64)>,
 }
 
@@ -65,8 +65,8 @@ impl FetchedBatches {
         Ok(header.last_offset().get() + 1)
     }
 
-    /// Visits the records in `offsets`, without control and aborted records. It decompresses one batch
-    /// at a time.
+    /// Calls `visit` for each record in `offsets`, except control and aborted records. Decompresses
+    /// one batch at a time.
     ///
     /// # Errors
     /// CORRUPT_MESSAGE at the first batch that is damaged or exceeds 128 MiB. The records before it
@@ -111,7 +111,8 @@ impl Admin {
         let fetching = self.send_to_leader(partition, request, |mut response| {
             let row = response.responses.pop()?.partitions.pop()?;
             match check(row.error_code).map(|()| FetchedBatches::new(row)) {
-                // A quota, or a new leader's lower high watermark, withholds the data for now.
+                // Retry an empty response. It is temporary: the client is throttled, or a new leader's
+                // high watermark has not caught up yet.
                 Ok(fetched) if fetched.bytes.is_empty() => None,
                 result => Some(result),
             }
@@ -151,8 +152,8 @@ impl Admin {
     /// Appends `(key, value)` records atomically with acks=all, but only if the log ends at `offset`.
     /// Returns false if another writer's record was committed there. Only Ottla checks the condition.
     ///
-    /// Every record gets the header `header_key`. `header_value` must be unique to this call: after a
-    /// lost response, it tells this call's records from another writer's.
+    /// Every record gets the header `header_key`. `header_value` must be unique to this call, because
+    /// after a lost response it distinguishes this call's records from another writer's.
     ///
     /// # Errors
     /// The leader rejected the batch, or the call timed out and the outcome is unknown.
@@ -202,7 +203,8 @@ impl Admin {
             if appended.await? {
                 return Ok(true);
             }
-            // The batch at `offset` may be an earlier attempt of this call, and may yet be truncated.
+            // The log did not end at `offset`. The batch there may be from an earlier attempt of this
+            // call, so read it once it is committed. If it is truncated instead, append again.
             let (found, next) = self.read_log(partition, offset).await?;
             if next > offset {
                 let first = found.first().and_then(|record| record.headers.first());

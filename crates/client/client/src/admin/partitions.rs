@@ -79,8 +79,8 @@ impl Admin {
         translate(results.await)
     }
 
-    /// Returns for each partition the offset at which the given leader epoch ends in its leader's
-    /// log, or -1 if the log has no such epoch and no later one (KIP-101).
+    /// Returns, for each partition, the offset at which the given leader epoch ends in the leader's
+    /// log. The offset is -1 if the log has neither that epoch nor a later epoch (KIP-101).
     pub async fn epoch_end_offsets(
         &self,
         epochs: BTreeMap<TopicPartition, i32>,

@@ -17,7 +17,7 @@ pub enum ResetTarget {
     Latest,
     /// The committed offset, or the high watermark if there is none.
     Current,
-    /// This offset.
+    /// A specific offset.
     Offset(i64),
     /// The first record at or after this time, in Unix milliseconds.
     Time(i64),
@@ -34,12 +34,14 @@ pub struct PlannedReset {
     pub current: Option<i64>,
     /// The high watermark.
     pub latest: i64,
-    /// The new offset, with a note if it is not the requested one; or why there is none.
+    /// The new offset, with a note if it differs from the requested offset. `Err` holds the reason
+    /// why the partition cannot be reset.
     pub outcome: Result<(i64, Option<&'static str>), &'static str>,
 }
 
 impl Admin {
-    /// Computes new offsets from the `current` ones, within each log's range. Changes nothing.
+    /// Computes the offsets that a reset to `target` would commit, given the `current` committed
+    /// offsets. Each new offset is clamped to its log's range. Commits nothing.
     ///
     /// # Errors
     /// The first partition whose offsets could not be listed, with the cause.

@@ -135,9 +135,9 @@ impl Admin {
         }
     }
 
-    /// Like [`Admin::send_to_broker`], for a request that reads all of the broker's coordinators.
-    /// Repeats it until the deadline while the top-level error, which `error_of` extracts, is
-    /// retriable, as it is while a coordinator loads.
+    /// Like [`Admin::send_to_broker`], for a request such as ListGroups that reads all coordinators
+    /// on the broker. Also retries while the response has a retriable top-level error, for example
+    /// while a coordinator is loading. `error_of` extracts that error code.
     pub(super) async fn send_to_coordinators<R: Request>(
         &self,
         broker: BrokerId,
@@ -169,7 +169,7 @@ impl Admin {
                 Ok(()) => {}
                 Err(RequestError::NotSentInTime) => return Err(AdminError::TimedOut(last)),
                 Err(error) if !error.is_retriable() => return Err(error.into()),
-                // An attempt that the deadline cut short explains less than the one before it.
+                // Report the previous attempt's error, because the last attempt only hit the deadline.
                 Err(error) if Instant::now() >= deadline => {
                     return Err(AdminError::TimedOut(last.or(Some(error.to_string()))));
                 }

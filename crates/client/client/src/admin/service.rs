@@ -1,6 +1,7 @@
-//! Ottla's admin service: stray partitions, deleted topics, restores, mirrors, scrubs and the balancer (ADR 37).
+//! Calls to Ottla's own admin APIs: stray partitions, deleted topics, restores, mirrors, scrubs and
+//! the balancer (ADR 37).
 //!
-//! Other brokers fail these calls with [`RequestError::NotOttla`](crate::RequestError::NotOttla).
+//! With Apache Kafka, they fail with [`RequestError::NotOttla`](crate::RequestError::NotOttla).
 
 use futures::future::join_all;
 
@@ -28,7 +29,8 @@ use super::{
 };
 use crate::leaders::wire_name;
 
-/// Sends a request to one broker, or with a retry policy to any, and checks the response's error.
+/// Sends a request and checks the response's error code. `call!(admin, broker, request)` sends to one
+/// broker, and `call!(admin, any Always, request)` to any broker with that [`RetryPolicy`].
 macro_rules! call {
     ($admin:ident, any $retry:ident, $request:ident) => {
         call!($admin.send_to_any(
@@ -77,8 +79,9 @@ impl Admin {
         call!(self, BrokerId(stray.broker), request).map(drop)
     }
 
-    /// Creates a topic if `is_new`, and otherwise grows it to `topic.partitions`. The new partitions
-    /// start with the records of `strays`, at most one for each. The controller places the replicas.
+    /// Creates a topic if `is_new`, and otherwise grows it to `topic.partitions`. Each new partition
+    /// starts with the records of its stray in `strays`, which has at most one stray per partition.
+    /// The controller places the replicas.
     ///
     /// # Errors
     /// The cluster rejected the request, or no response arrived. The request is not sent again if a
@@ -134,7 +137,8 @@ impl Admin {
             .with_index(topic.index);
         let metadata = self.describe_topics(Some(&[])).await?;
         let checks = metadata.brokers.keys().map(|&broker| async move {
-            // The controller reports a failed check if the undelete needs that broker.
+            // Ignore a broker whose check fails. If the undelete needs that broker's logs, the
+            // controller rejects the request and says so.
             let checked = call!(self, broker, check).ok()?;
             let logs = CheckedLogs::default()
                 .with_broker(broker.get())
@@ -149,7 +153,7 @@ impl Admin {
         call!(self, any IfNotSent, request).map(drop)
     }
 
-    /// Ends a deleted topic's delay, so that the brokers remove its files.
+    /// Makes the brokers remove a soft-deleted topic's files now, so that it cannot be undeleted.
     ///
     /// # Errors
     /// The cluster rejected the request, or no response arrived. The request is not sent again if a
@@ -162,9 +166,10 @@ impl Admin {
         call!(self, any IfNotSent, request).map(drop)
     }
 
-    /// Creates the topic `target` from `source` in the newest complete restore point up to
-    /// `time_ms`, and returns the time of that point and the positions of its groups, which the caller
-    /// commits. A partition has no leader until its records are downloaded.
+    /// Restores the topic `source` as the new topic `target`, from the newest complete restore point
+    /// at or before `time_ms` (Unix milliseconds). Returns the time of the restore point and the
+    /// groups' offsets, which the caller must commit. A partition has no leader until its records
+    /// are downloaded.
     ///
     /// # Errors
     /// The cluster rejected the request, or no response arrived. The request is not sent again if a
@@ -201,7 +206,7 @@ impl Admin {
         Ok(call!(self, any Always, request)?.mirrors)
     }
 
-    /// Has a broker verify the checksums of all its logs now.
+    /// Starts a scrub, in which a broker verifies the checksums of all its logs.
     ///
     /// # Errors
     /// The broker rejected the request or did not respond. Without a response, the scrub may have
@@ -227,16 +232,16 @@ impl Admin {
 /// The partitions that [`Admin::describe_balancer`] reports on.
 #[derive(Clone, Copy, Debug)]
 pub enum BalancerScope<'a> {
-    /// All of them.
+    /// All partitions of the cluster.
     Cluster,
-    /// Those that keep this broker from being drained, or from giving up its leaders.
+    /// The partitions whose replica or leadership still has to move off this broker.
     Broker(BrokerId),
-    /// Those of this topic that are being reassigned or have to be.
+    /// The partitions of this topic that are being reassigned, or still need a reassignment.
     Topic(&'a str),
 }
 
-/// The balancer's calls need `ottla.version` 2. Changes return once they are stored, before
-/// anything has moved.
+/// Calls to the balancer, which need `ottla.version` 2. A call that changes something returns once the
+/// controller has stored the change, before any replica has moved.
 impl Admin {
     /// Returns the load of the brokers, and the partitions that move, would move or are blocked.
     ///
@@ -255,7 +260,7 @@ impl Admin {
         call!(self, any Always, request)
     }
 
-    /// Lets leveling start without waiting for `ottla.balancer.delay.ms`.
+    /// Lets load balancing start without waiting for `ottla.balancer.delay.ms`.
     ///
     /// # Errors
     /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
@@ -274,8 +279,8 @@ impl Admin {
         call!(self, any Always, request).map(drop)
     }
 
-    /// Begins a decommission, and lowers the factor of the topics that have more replicas than
-    /// brokers remain. Returns these topics and their new factor.
+    /// Begins a decommission, and lowers the replication factor of topics for which too few brokers
+    /// would remain. Returns those topics and their new replication factor.
     ///
     /// # Errors
     /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
@@ -292,7 +297,8 @@ impl Admin {
         Ok((topics.collect(), response.replication_factor))
     }
 
-    /// Begins or ends maintenance. The leaderships that can move have moved when this returns.
+    /// Begins or ends a broker's maintenance. When maintenance begins, the call returns after the
+    /// broker has given up every leadership that another replica can take.
     ///
     /// # Errors
     /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
@@ -310,7 +316,8 @@ impl Admin {
             .with_enable(on)
     }
 
-    /// Has the balancer add or remove replicas until each partition of the topic has `factor`.
+    /// Tells the balancer to add or remove replicas until each partition of the topic has `factor`
+    /// replicas.
     ///
     /// # Errors
     /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
@@ -329,7 +336,8 @@ impl Admin {
         call!(self, any Always, request).map(drop)
     }
 
-    /// Lets the balancer move the partitions of these topics, or of all if none is named.
+    /// Lets the balancer move the manually assigned partitions of `topics`, or of all topics if
+    /// `topics` is empty.
     ///
     /// # Errors
     /// The cluster rejected the request, or no broker responded in time. After a timeout the change may

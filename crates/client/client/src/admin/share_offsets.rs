@@ -31,9 +31,9 @@ pub struct ShareOffset {
     pub topic: String,
     /// The partition index.
     pub partition: i32,
-    /// All records below this offset are finished.
+    /// The share-partition start offset: no record below it will be delivered again.
     pub start_offset: i64,
-    /// The number of unfinished offsets (KIP-1226); `None` if the broker does not know it.
+    /// The number of records that are still to be processed (KIP-1226); `None` if it is unknown.
     pub lag: Option<i64>,
 }
 

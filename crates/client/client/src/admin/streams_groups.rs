@@ -1,4 +1,5 @@
-//! Describes a streams group (KIP-1071). A member's assignment is the input of its active tasks.
+//! Describes a streams group (KIP-1071). A member's assignment is reported as the input partitions
+//! of its active tasks.
 
 use ottla_types::{GroupType, Reported};
 use ottla_wire::{
@@ -16,7 +17,8 @@ use crate::{
 
 impl Admin {
     /// Returns the titles and nodes of an application's subtopologies and global stores (KIP-1331).
-    /// Empty if no member has sent them, or the caller may not describe one of their topics.
+    /// The result is empty if no member has sent the topology's description, or if the caller may not
+    /// describe one of the topology's topics.
     ///
     /// # Errors
     /// The request failed, or there is no such streams group.
@@ -95,7 +97,8 @@ impl Admin {
                     );
                 }
             }
-            // An input can have fewer partitions than its subtopology has tasks.
+            // Drop partitions that do not exist: an input topic can have fewer partitions than its
+            // subtopology has tasks.
             assignment.retain(|partition| metadata.partition(partition).is_some());
             GroupMember {
                 member_id: member.member_id.to_string(),

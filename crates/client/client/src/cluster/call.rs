@@ -81,7 +81,7 @@ impl Cluster {
                 let results = results.clone();
                 let attempt_by = deadline.min(Instant::now() + ATTEMPT_MAX);
                 in_flight += 1;
-                // Spawn each attempt, so that an abandoned one still times out and closes its
+                // Spawn each attempt, so that an abandoned attempt still times out and closes its
                 // connection.
                 self.tasks().spawn(async move {
                     let result = cluster.call_at(&address, attempt_by, build).await;
@@ -102,7 +102,7 @@ impl Cluster {
                     in_flight -= 1;
                     match received {
                         Some(Ok(response)) => return Ok(response),
-                        // Keep a rejected login, which explains more than an unreachable broker.
+                        // Keep an authentication error, which helps the user more than later errors.
                         Some(Err(_)) if matches!(last_error, RequestError::Authentication { .. }) => {}
                         Some(Err(error)) => last_error = error,
                         None => return Err(RequestError::Closed),

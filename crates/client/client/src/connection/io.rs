@@ -16,7 +16,8 @@ use super::{
 /// Maximum number of queued requests that are written together.
 const ROUND_MAX: usize = 32;
 
-/// Writes queued requests until the connection closes. From `renew_at` on, logs in again first.
+/// Writes queued requests until the connection closes. Once `renew_at` has passed, re-authenticates
+/// before the next write (KIP-368).
 pub(super) async fn write(
     mut socket: Writer,
     mut queue: mpsc::Receiver<Outgoing>,

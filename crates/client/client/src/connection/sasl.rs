@@ -1,6 +1,7 @@
 //! SASL login and re-authentication (KIP-368).
 //!
-//! The connection's writer runs the exchange between two requests, so nothing interleaves with it.
+//! The connection's writer task runs the SASL exchange itself, so no other request can be written in
+//! the middle of the exchange.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ use super::{
 };
 use crate::error::{RequestError, check};
 
-/// The correlation id of SASL requests, which overtake requests that are still queued.
+/// The correlation id reserved for SASL requests. They are written ahead of queued requests, so their
+/// responses cannot be matched by order.
 pub(super) const CORRELATION_ID: i32 = i32::MAX;
 /// The version of SaslHandshake and SaslAuthenticate, which every broker since Kafka 2.2 serves.
 const VERSION: i16 = 1;
@@ -68,7 +70,8 @@ pub(super) async fn log_in(
             let lifetime_ms = u64::try_from(response.session_lifetime_ms)
                 .ok()
                 .filter(|ms| *ms > 0);
-            // Renew early: the broker may read a request late, after a long fetch or a throttle.
+            // Re-authenticate after 3/4 of the session's lifetime. A request can wait behind a long
+            // fetch or a throttle, and the session must still be valid when the broker reads it.
             return Ok(
                 lifetime_ms.and_then(|ms| sent_at.checked_add(Duration::from_millis(ms / 4 * 3)))
             );

@@ -32,7 +32,7 @@ pub(super) async fn connect(
         security.connect(host, socket).await
     };
     match connecting.await {
-        // Unlike the generic split, this one needs no lock.
+        // Unlike `tokio::io::split`, `TcpStream::into_split` needs no lock.
         Ok(Stream::Plain(socket)) => {
             let (reader, writer) = socket.into_split();
             Ok((Box::new(reader), Box::new(writer)))

@@ -58,7 +58,8 @@ pub(super) async fn query(
     identity: Option<&Identity>,
     deadline: Instant,
 ) -> Result<ServedVersions, RequestError> {
-    // Version 5 adds only ids that we do not send, and would cost a round trip with older brokers.
+    // Start with ApiVersions v4. Version 5 only adds ids that this client does not send, and brokers
+    // that lack v5 would need a second round trip.
     let highest = 4;
     let mut version = highest;
     loop {
@@ -122,7 +123,7 @@ async fn call(
 /// Returns the highest version of an API that this client can fill in.
 pub(crate) fn highest_sent(api: Api) -> i16 {
     match api {
-        // Version 10 needs topic ids, and the callers have only names.
+        // Version 10 of these APIs needs topic ids, but the callers have only topic names.
         Api::OffsetCommit | Api::OffsetFetch => 9,
         _ => api.versions().max,
     }
@@ -133,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kafka_is_told_apart_from_an_older_ottla() {
+    fn a_missing_admin_api_gives_different_errors_for_kafka_and_an_older_ottla() {
         let error = |served: Api| {
             let by_key = BTreeMap::from([(served.key(), served.versions())]);
             ServedVersions { by_key }.unsupported(Api::StartScrub, "a:1")

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn static_members_are_ranked_by_their_instance() {
+    fn static_members_are_ordered_by_instance_id() {
         let mut first = member("z", &["t"], &[]);
         first.instance_id = Some("1".to_owned());
         let members = [member("a", &["t"], &[]), first];

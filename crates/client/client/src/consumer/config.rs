@@ -27,8 +27,8 @@ pub struct ConsumerConfig {
     pub group_id: Option<String>,
     /// `group.instance.id`, which keeps the membership across restarts (KIP-345).
     pub group_instance_id: Option<String>,
-    /// Assignment strategies in order of preference. Rebalances are cooperative only if all of them
-    /// are.
+    /// Assignment strategies in order of preference. Rebalances are cooperative only if every
+    /// strategy in the list is cooperative.
     pub assignors: Vec<Assignor>,
     /// The coordinator evicts a member that sends no heartbeat for this long.
     pub session_timeout: Duration,

@@ -33,8 +33,8 @@ pub(crate) struct Corrupt {
 /// transactions as `(producer id, first offset)`.
 ///
 /// # Errors
-/// The first batch is corrupt. If a later batch is, the records before it are returned and the next
-/// fetch reports the error.
+/// Fails if the first batch is corrupt. If a later batch is corrupt, returns the records before that
+/// batch, and the next fetch reports the error.
 pub(crate) fn decode(
     partition: &TopicPartition,
     bytes: &Bytes,
@@ -78,7 +78,8 @@ pub(crate) fn decode(
     }
 }
 
-/// Like [`decode`], but lends each record in `offsets` to `visit`, and fails on any corrupt batch.
+/// Like [`decode`], but passes each record in `offsets` to `visit` without copying it, and fails on
+/// any corrupt batch.
 pub(crate) fn visit_records(
     bytes: &[u8],
     offsets: Range<i64>,
@@ -108,7 +109,8 @@ pub(crate) fn visit_records(
     )
 }
 
-/// Visits the visible batches that overlap `offsets`, and keeps `position` as in [`Decoded::next`].
+/// Calls `visit` for each batch that overlaps `offsets`, except control and aborted batches. Advances
+/// `position`, the next fetch offset and last leader epoch, past every batch that it has read.
 fn visit_batches(
     bytes: &[u8],
     offsets: Range<i64>,

@@ -26,7 +26,7 @@ impl Consumer {
     /// Sends one fetch per broker for the partitions with no buffered records.
     ///
     /// A fetch that may long-poll is delayed while other partitions of that broker have buffered
-    /// records. Those will soon need a fetch too, which would have to wait behind it.
+    /// records. Those partitions will soon need a fetch too, which would wait behind the long poll.
     pub(super) fn start_fetches(&mut self, now: Instant) {
         let metadata = self.cluster.metadata();
         let mut held = self.draining(&metadata, now);
@@ -180,7 +180,8 @@ impl Consumer {
             state.log_start_offset = data.log_start_offset.or(state.log_start_offset);
             if let Some(preferred) = data.preferred {
                 state.preferred = Some((preferred, now + config.client.metadata_max_age));
-                // Until the broker's address is known, each fetch goes to the leader again.
+                // Back off while the preferred replica's address is unknown. Otherwise the consumer
+                // would ask the leader, and be redirected, in a busy loop.
                 if !self.cluster.metadata().brokers.contains_key(&preferred) {
                     state.not_before = Some(now + config.client.retry_backoff);
                     self.cluster.request_refresh();

@@ -92,7 +92,7 @@ pub(super) struct HeartbeatTask {
     pub(super) timing: HeartbeatConfig,
     pub(super) instance_id: Option<String>,
     pub(super) stop: CancellationToken,
-    /// Cancels the previous generation's heartbeat task, which runs until this one starts.
+    /// Cancels the previous generation's heartbeat task, which keeps running until the new task starts.
     pub(super) last: Option<CancellationToken>,
 }
 
@@ -128,6 +128,9 @@ async fn run(
     timing: HeartbeatConfig,
     stop: CancellationToken,
 ) {
+    const EVICTED: MemberStatus = MemberStatus::Lost {
+        reset_member_id: true,
+    };
     let mut last_success = Instant::now();
     let mut pause = timing.interval;
     loop {
@@ -144,20 +147,10 @@ async fn run(
                 "max poll interval exceeded, leaving the group"
             );
             leave(&coordinator, &member, now + timing.interval).await;
-            return heartbeat_state.report(
-                &stop,
-                MemberStatus::Lost {
-                    reset_member_id: true,
-                },
-            );
+            return heartbeat_state.report(&stop, EVICTED);
         }
         if now.duration_since(last_success) > timing.session_timeout {
-            return heartbeat_state.report(
-                &stop,
-                MemberStatus::Lost {
-                    reset_member_id: true,
-                },
-            );
+            return heartbeat_state.report(&stop, EVICTED);
         }
         let deadline = now + timing.session_timeout / 3;
         let build = |version: i16| {
@@ -195,12 +188,7 @@ async fn run(
             }
             Ok(error @ ErrorCode::UnknownMemberId) => {
                 tracing::debug!(group = coordinator.key(), %error, "membership lost");
-                return heartbeat_state.report(
-                    &stop,
-                    MemberStatus::Lost {
-                        reset_member_id: true,
-                    },
-                );
+                return heartbeat_state.report(&stop, EVICTED);
             }
             Ok(error) if error.is_retriable() => {
                 coordinator.forget();

@@ -84,8 +84,8 @@ impl Consumer {
                         continue;
                     };
                     // Validate only once buffered records are consumed, even if the partition is
-                    // paused. A reset to the truncation point would discard them and could skip
-                    // valid ones.
+                    // paused. A reset to the truncation point would discard the buffered records,
+                    // and so could skip records that are still valid.
                     if position.validated_in != Some(leader_epoch) && !state.has_buffered() {
                         let check = Check {
                             generation: state.generation,
@@ -128,7 +128,7 @@ impl Consumer {
         let deadline = now + self.config.client.request_timeout;
         let cluster = self.cluster.clone();
         let isolation = self.config.isolation;
-        // Use one request per partition, so that a leaderless partition does not delay the others.
+        // Use one request per partition, so that a leaderless partition delays no other partition.
         for (partition, (spec, generation)) in wanted {
             let cluster = cluster.clone();
             self.spawn(|report| async move {

@@ -89,7 +89,7 @@ impl Membership {
         }
     }
 
-    /// Returns whether rebalances are cooperative, which requires every configured assignor to be.
+    /// Returns whether rebalances are cooperative, that is, whether all configured assignors are.
     pub(super) fn is_cooperative(&self) -> bool {
         self.join_config
             .assignors

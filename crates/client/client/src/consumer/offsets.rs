@@ -167,7 +167,7 @@ impl Consumer {
     }
 
     /// Returns the identity to commit with. Fails for a subscribed consumer that is not in a
-    /// generation: a commit without one could overwrite other members' newer offsets.
+    /// generation: a commit without a generation could overwrite other members' newer offsets.
     fn committer(
         &self,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,

@@ -92,7 +92,7 @@ impl Coordinator {
     }
 
     /// Sends a JoinGroup or SyncGroup request, which may wait until `deadline`, beyond the request
-    /// timeout. Aborts if the coordinator moves, because the old one may never respond.
+    /// timeout. Aborts if the coordinator moves, because the old coordinator may never respond.
     pub(crate) async fn call_join<R: Request>(
         &self,
         deadline: Instant,

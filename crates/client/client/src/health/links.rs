@@ -1,18 +1,18 @@
-//! Who reaches whom, and how fast.
+//! The network links between nodes: which node reaches which, and with what round-trip time.
 
 use ottla_types::{BrokerId, LinkState};
 
-/// The listener that a link leads to.
+/// Whether a network link leads to a broker's inter-broker listener or to a controller's listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LinkKind {
-    /// Between two brokers. A follower calls its leader.
+    /// A link between two brokers, on which a follower connects to its leader.
     Replication,
-    /// Between two voters.
+    /// A link between two voters of the controller quorum.
     Quorum,
 }
 
 impl LinkKind {
-    /// Returns the role of the nodes at its ends.
+    /// Returns the role of the nodes at both ends of such a link: "broker" or "controller".
     pub const fn role(self) -> &'static str {
         match self {
             LinkKind::Replication => "broker",
@@ -24,19 +24,19 @@ impl LinkKind {
 /// One direction of the path between two nodes, as the calling node measures it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// Whether it joins brokers or voters.
+    /// Whether the link connects brokers or controllers.
     pub kind: LinkKind,
     /// The node that sends the pings.
     pub from: BrokerId,
     /// The node that should respond.
     pub to: BrokerId,
-    /// The host and port that `from` calls.
+    /// The host and port to which `from` connects.
     pub address: String,
     /// Whether the pings get responses.
     pub state: LinkState,
-    /// The median of the recent pings; `None` if none has had a response.
+    /// The median round-trip time of the recent pings; `None` if no ping has had a response.
     pub round_trip_ms: Option<u64>,
-    /// The age of the ping that is under way.
+    /// How long the current ping has been waiting for its response.
     pub waiting_ms: u64,
 }
 
@@ -46,23 +46,23 @@ impl Link {
     }
 }
 
-/// A new login between two nodes that was neither accepted nor rejected.
+/// A test login from one node to another that got no answer, and so was neither accepted nor rejected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UncheckedLogin {
-    /// The listener of `to`.
+    /// Whether the login was to the broker listener or the controller listener of `to`.
     pub kind: LinkKind,
     /// The node that tried to log in.
     pub from: BrokerId,
     /// The node that did not respond.
     pub to: BrokerId,
-    /// Continues the words "could not check".
+    /// A description of the login that completes the sentence "could not check ...".
     pub what: String,
 }
 
-/// Returns some of `nodes` that all reach each other. `broken` are the links that are not up.
+/// Returns a subset of `nodes` that can all reach each other. `broken` are the links that are not up.
 ///
-/// It drops the node with the most broken links until none is left. That may find fewer than the most,
-/// which errs on the safe side.
+/// Repeatedly drops the node with the most broken links until no broken link remains. This greedy
+/// search may miss the largest subset, which can only make a node look less safe to stop.
 pub(super) fn connected(mut nodes: Vec<BrokerId>, broken: &[&Link]) -> Vec<BrokerId> {
     loop {
         let is_inside = |link: &&&Link| nodes.contains(&link.from) && nodes.contains(&link.to);

@@ -1,8 +1,9 @@
-//! The judgement of health, and the rule for stopping a node.
+//! Tests which problems make a cluster unhealthy, and when a node is safe to stop.
 
 use super::{NodeStatus::*, *};
 
-/// Three combined nodes, and a partition with `min.insync.replicas=2` for each ISR.
+/// Returns a cluster of three broker-and-controller nodes, with one partition for each given ISR. All
+/// partitions have `min.insync.replicas=2`.
 fn cluster(isrs: &[&[i32]]) -> Health {
     let nodes = BTreeMap::from([1, 2, 3].map(|id| (BrokerId(id), Up)));
     let partitions = isrs.iter().zip(0..).map(|(isr, index)| PartitionHealth {
@@ -31,7 +32,7 @@ fn risks(health: &Health, node: i32) -> String {
 }
 
 #[test]
-fn each_failed_part_is_named_once() {
+fn each_failed_node_and_partition_is_reported_once() {
     assert!(cluster(&[&[1, 2, 3]]).is_healthy());
     let mut health = cluster(&[&[1, 2, 3], &[1, 2], &[1, 3], &[1], &[]]);
     health.brokers.extend([2, 3].map(|id| (BrokerId(id), Down)));
@@ -46,7 +47,7 @@ fn each_failed_part_is_named_once() {
 }
 
 #[test]
-fn what_was_not_checked_is_neither_healthy_nor_safe() {
+fn an_incomplete_check_means_unhealthy_and_unsafe_to_stop() {
     let mut health = cluster(&[&[1, 2, 3]]);
     assert_eq!(risks(&health, 1), "");
     assert!(risks(&health, 4).contains("no such node"));
@@ -59,7 +60,7 @@ fn what_was_not_checked_is_neither_healthy_nor_safe() {
 }
 
 #[test]
-fn only_voters_that_are_up_to_date_keep_the_majority() {
+fn stopping_a_voter_is_safe_only_if_an_up_to_date_majority_remains() {
     let mut health = cluster(&[]);
     health.brokers.insert(BrokerId(2), ShuttingDown);
     assert!(risks(&health, 1).contains("lose its majority"));
@@ -75,7 +76,7 @@ fn only_voters_that_are_up_to_date_keep_the_majority() {
 }
 
 #[test]
-fn a_node_is_needed_by_partitions_at_min_isr_and_as_the_last_replica() {
+fn stopping_a_node_is_unsafe_if_a_partition_would_go_below_min_isr_or_offline() {
     let health = cluster(&[&[1, 2, 3], &[1, 2], &[1]]);
     assert_eq!(
         risks(&health, 1),
@@ -155,7 +156,7 @@ fn a_demotion_and_a_silent_link_are_named_with_their_evidence() {
 }
 
 #[test]
-fn only_nodes_that_are_known_to_reach_each_other_count() {
+fn safe_to_stop_counts_only_remaining_nodes_that_reach_each_other() {
     for (kind, risk) in [
         (
             LinkKind::Replication,
@@ -176,7 +177,7 @@ fn only_nodes_that_are_known_to_reach_each_other_count() {
 }
 
 #[test]
-fn a_node_that_holds_up_a_partition_may_stop_if_it_has_a_successor() {
+fn a_node_that_blocks_writes_is_safe_to_stop_if_other_replicas_can_take_over() {
     let alone = |elr: &[i32]| {
         let mut health = cluster(&[&[1]]);
         health.partitions[0].elr = elr.iter().copied().map(BrokerId).collect();
@@ -191,12 +192,12 @@ fn a_node_that_holds_up_a_partition_may_stop_if_it_has_a_successor() {
             .push(link(LinkKind::Replication, 2, 1, LinkState::Silent));
         assert_eq!([risks(&demoted, 1), risks(&cut, 1)], [expected; 2]);
     }
-    // Without broker 3, the successor could take no writes either.
+    // If broker 3 is unavailable too, the new leader could not accept writes either.
     let mut health = alone(&[2]);
     demote(&mut health, 1);
     health.brokers.insert(BrokerId(3), Unreachable);
     assert_eq!(risks(&health, 1), "1 partition would be below min ISR");
-    // A slow broker is still needed where it completes the ISR.
+    // A slow broker is still needed if the ISR would be below min ISR without it.
     let mut health = cluster(&[&[2, 1]]);
     demote(&mut health, 1);
     assert_eq!(risks(&health, 1), "1 partition would be below min ISR");
@@ -207,7 +208,7 @@ fn a_node_that_holds_up_a_partition_may_stop_if_it_has_a_successor() {
 }
 
 #[test]
-fn a_login_without_a_response_forbids_stopping_any_node_but_an_degraded_party_to_it() {
+fn after_an_unanswered_login_only_a_degraded_node_involved_in_it_is_safe_to_stop() {
     let mut health = cluster(&[]);
     health.unchecked_logins.insert(UncheckedLogin {
         kind: LinkKind::Replication,

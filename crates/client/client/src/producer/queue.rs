@@ -2,15 +2,15 @@
 //! time.
 //!
 //! # Invariants
-//! * A batch keeps its producer epoch and sequence across retries. It gets new ones, in a later
-//!   epoch, only after the broker has confirmed that it is not in the log (KIP-360).
+//! * A batch keeps its producer epoch and sequence across retries. It is renumbered, in a later
+//!   epoch, only after the broker has confirmed that the batch is not in the log (KIP-360).
 //! * After a failure, nothing is sent until all in-flight batches complete. Failed batches are then
-//!   resent in their original order, before any new ones.
-//! * Only the five batches starting at the oldest incomplete one may be sent. Brokers remember five
-//!   batches per producer, so a retry of the oldest is always deduplicated.
+//!   resent in their original order, before any new batches.
+//! * Only the five batches starting at the oldest incomplete batch may be sent. Brokers remember
+//!   five batches per producer, so a retry of the oldest batch is always deduplicated.
 //! * At most one batch is in flight until the first acknowledgement in a producer epoch. A broker
-//!   accepts any sequence from an unknown producer, so it could append the second without the
-//!   first.
+//!   accepts any sequence from an unknown producer, so it could append the second batch without
+//!   the first.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -69,9 +69,11 @@ pub(super) struct Queue {
     retry: VecDeque<Batch>,
     /// The send order of each in-flight batch.
     in_flight: Vec<Order>,
-    /// All sent batches, starting at the oldest incomplete one.
+    /// The deduplication window: all sent batches, starting at the oldest incomplete batch.
     window: VecDeque<WindowEntry>,
+    /// Whether a batch has failed, so that nothing is sent until all in-flight batches complete.
     is_draining: bool,
+    /// Whether the producer epoch must be bumped before the next send, because of a sequence gap.
     must_bump: bool,
     identity: Option<Identity>,
     next_sequence: i32,
@@ -225,8 +227,8 @@ impl Queue {
                 base_offset,
                 log_append_time,
             } => {
-                // An acknowledgement for an earlier producer epoch does not establish the current
-                // one.
+                // Only an acknowledgement in the current producer epoch proves that the broker knows
+                // this epoch, which allows more than one batch in flight.
                 let is_current = batch
                     .stamp
                     .is_none_or(|(identity, _)| Some(identity) == self.identity);
@@ -235,7 +237,8 @@ impl Queue {
                 self.settle(order);
                 batch.succeed(base_offset, log_append_time, now);
             }
-            // The broker cannot tell whether it has stored an earlier attempt.
+            // The broker has forgotten this producer, so it cannot deduplicate a resend. An earlier
+            // attempt may be in the log, so fail the batch instead of risking a duplicate.
             Outcome::OutOfOrder {
                 code: code @ ErrorCode::UnknownProducerId,
             } if batch.may_have_happened => {

@@ -1,6 +1,7 @@
-//! Sends the same batch again and again, to load a cluster at almost no cost to the client.
+//! Sends the same prebuilt batch repeatedly, so that `ottla bench replay` can load a cluster with
+//! almost no client CPU.
 //!
-//! It is not idempotent, never retries, and does not follow a change of leader.
+//! A [`Replayer`] is not idempotent, never retries, and does not follow leader changes.
 
 use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 
@@ -26,7 +27,8 @@ use crate::{
     metadata::{Metadata, TopicPartition},
 };
 
-/// The age at which the batch gets new timestamps. Segments roll and expire by them.
+/// The batch is rebuilt with current timestamps after this long, because brokers roll and delete
+/// segments by record timestamp.
 const BATCH_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The contents of each request of a [`Replayer`].
@@ -34,11 +36,12 @@ const BATCH_AGE_MAX: Duration = Duration::from_secs(1);
 pub struct ReplayRequest {
     /// The values of the records of one batch.
     pub values: Arc<[Bytes]>,
-    /// The number of partitions that get that batch.
+    /// The number of partitions to which each request sends the batch.
     pub partitions: NonZeroUsize,
 }
 
-/// One connection, which sends a batch to each partition of its broker in turn.
+/// A connection to one broker that sends the same batch to the partitions that the broker leads, in
+/// turn.
 pub struct Replayer {
     config: ProducerConfig,
     connection: Connection,
@@ -70,7 +73,7 @@ pub enum ReplayError {
     TooFewPartitions {
         /// The broker's host and port.
         address: String,
-        /// The number of the topic's partitions that it leads.
+        /// The number of the topic's partitions that the broker leads.
         led: usize,
         /// The number of partitions in a request.
         wanted: NonZeroUsize,
@@ -78,8 +81,8 @@ pub enum ReplayError {
 }
 
 impl Replayer {
-    /// Opens `count` connections: the first to the leader of partition 0, the second to that of
-    /// partition 1, and so on in a circle.
+    /// Opens `count` connections: the first to the leader of partition 0, the second to the leader
+    /// of partition 1, and so on, starting over after the last partition.
     ///
     /// # Errors
     /// The topic is unknown, a partition has no leader, or a leader is unreachable or leads too few
@@ -150,8 +153,8 @@ impl Replayer {
         })
     }
 
-    /// Sends the next request immediately. The future checks its response; with `acks=0` it waits
-    /// only for the write.
+    /// Sends the next request immediately. The returned future checks the response. With `acks=0`,
+    /// the future only waits until the request is written to the socket.
     ///
     /// # Errors
     /// The connection is closed, or over 1,000 requests are unwritten.

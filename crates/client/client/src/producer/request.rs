@@ -104,16 +104,11 @@ impl PartitionOutcomes {
 
     /// Returns the outcomes for a request that received no usable response.
     pub(super) fn failed(error: &RequestError) -> PartitionOutcomes {
-        let outcome = if error.is_retriable() || matches!(error, RequestError::NotSentInTime) {
+        let is_temporary = error.is_retriable() || matches!(error, RequestError::NotSentInTime);
+        let outcome = if is_temporary || error.may_have_happened() {
             Outcome::Retry {
                 reason: error.to_string(),
                 may_have_happened: error.may_have_happened(),
-                immediately: false,
-            }
-        } else if error.may_have_happened() {
-            Outcome::Retry {
-                reason: error.to_string(),
-                may_have_happened: true,
                 immediately: false,
             }
         } else {

@@ -129,7 +129,7 @@ impl TransactionalProducer {
     }
 
     /// Queues a record in the open transaction. The [`Delivery`] may be dropped, because
-    /// [`commit`](Self::commit) fails if any record does.
+    /// [`commit`](Self::commit) fails if any record fails.
     ///
     /// # Errors
     /// No transaction is open, this record could not be queued, or an earlier record has failed.
@@ -232,7 +232,8 @@ impl TransactionalProducer {
         if self.needs_end_txn {
             let is_v1 = self.session.version == TransactionVersion::V1;
             match self.session.end(false, deadline).await {
-                // The request that would have opened the transaction failed.
+                // The coordinator has nothing to abort, because the AddPartitionsToTxn or
+                // AddOffsetsToTxn request that would have opened the transaction failed.
                 Err(GroupError::Rejected(ErrorCode::InvalidTxnState)) if is_v1 => {}
                 ended => ended?,
             }

@@ -67,7 +67,7 @@ impl Log {
 }
 
 #[tokio::test]
-async fn delete_all_keeps_records_appended_during_retries() {
+async fn deleting_all_records_keeps_those_appended_during_retries() {
     let cluster = FakeCluster::start(1).await;
     let log: Arc<Mutex<Log>> = Arc::default();
     let served = Arc::clone(&log);
@@ -83,7 +83,7 @@ async fn delete_all_keeps_records_appended_during_retries() {
 }
 
 #[tokio::test]
-async fn lists_wait_for_coordinators_that_are_loading() {
+async fn listing_groups_or_transactions_retries_while_a_coordinator_is_loading() {
     let cluster = FakeCluster::start(1).await;
     let codes = [ErrorCode::CoordinatorLoadInProgress, ErrorCode::None];
     let mut codes = codes.map(ErrorCode::code).into_iter().cycle();

@@ -435,7 +435,7 @@ async fn retried_auto_commit_does_not_overwrite_a_newer_commit() {
 }
 
 #[tokio::test]
-async fn a_commit_follows_its_coordinator() {
+async fn an_offset_commit_is_sent_to_the_new_coordinator_after_it_moves() {
     let (cluster, log) = start(Log {
         end: 5,
         ..Log::default()

@@ -49,7 +49,7 @@ fn long_polling_broker() -> Handler {
 }
 
 #[tokio::test]
-async fn an_idle_partition_does_not_hold_up_a_busy_one() {
+async fn a_long_poll_for_an_idle_partition_does_not_delay_a_busy_partition() {
     let cluster = FakeCluster::start(1).await;
     cluster.model.lock().partitions = 2;
     cluster.model.lock().handler = Some(long_polling_broker());

@@ -173,7 +173,7 @@ fn config(cluster: &FakeCluster) -> ConsumerConfig {
 }
 
 #[tokio::test]
-async fn a_partition_that_cannot_be_read_is_not_hidden_by_one_that_can() {
+async fn a_fetch_error_is_reported_even_while_another_partition_returns_records() {
     let (cluster, _group) = start().await;
     cluster.model.lock().partitions = 2;
     let mut consumer = Consumer::new(config(&cluster)).unwrap();

@@ -252,7 +252,7 @@ async fn producer_fails_over_from_an_unresponsive_leader_after_a_late_election()
 }
 
 #[tokio::test]
-async fn a_partition_that_was_just_added_is_written_to() {
+async fn producing_to_a_newly_added_partition_refreshes_the_metadata() {
     let cluster = FakeCluster::start(1).await;
     // Disable idempotence, because the fake cluster's partitions share one log.
     let producer = Producer::new(config(&cluster).acks(Acks::Leader)).unwrap();
@@ -296,7 +296,7 @@ async fn idle_topic_is_dropped_from_metadata_requests() {
 }
 
 #[tokio::test]
-async fn no_partition_waits_for_the_backlog_of_others() {
+async fn a_partition_is_not_starved_by_the_backlog_of_other_partitions() {
     let cluster = FakeCluster::start(1).await;
     cluster.model.lock().partitions = 3;
     let mut config = config(&cluster).acks(Acks::Leader);

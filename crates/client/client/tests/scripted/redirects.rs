@@ -19,8 +19,9 @@ use tokio::time::Instant;
 
 const FOLLOWER: usize = 1;
 
-/// Returns a handler whose follower never responds. The leader unfences it and redirects to it, until
-/// it has been fetched from and fenced again. `fetches` gets the Metadata count at each such fetch.
+/// Returns a handler for a follower that never responds to fetches. The leader unfences the follower
+/// and names it as the preferred read replica, until the follower has received a fetch and is fenced
+/// again. `fetches` records the number of Metadata requests at each fetch from the follower.
 fn redirecting_leader(fetches: Arc<Mutex<Vec<usize>>>) -> Handler {
     Box::new(move |model, broker, header, body| {
         let request: FetchRequest = decode_request(header.version, body).unwrap();
@@ -46,7 +47,7 @@ fn redirecting_leader(fetches: Arc<Mutex<Vec<usize>>>) -> Handler {
 }
 
 #[tokio::test]
-async fn a_consumer_finds_a_new_follower_and_waits_for_it_until_it_is_fenced() {
+async fn a_consumer_fetches_from_a_new_preferred_replica_until_that_broker_is_fenced() {
     let cluster = FakeCluster::start(2).await;
     let fetches = Arc::default();
     cluster.model.lock().fenced = vec![FOLLOWER];

@@ -88,7 +88,7 @@ impl Fixture {
     }
 }
 
-/// Commits two transactions and an empty one, and returns the requests after the first.
+/// Commits two transactions and an empty one. Returns the requests after the first transaction.
 async fn requests_of_second_transaction(version: i16) -> Vec<String> {
     let mut fixture = Fixture::start(version).await;
     let client = ClientConfig::new(fixture.cluster.bootstrap());
@@ -107,7 +107,7 @@ async fn requests_of_second_transaction(version: i16) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn version_1_adds_partitions_and_continues_its_sequence() {
+async fn transaction_version_1_adds_partitions_and_continues_sequences_across_commits() {
     let expected = [
         "AddPartitionsToTxn v3",
         "AddOffsetsToTxn v4",
@@ -119,7 +119,7 @@ async fn version_1_adds_partitions_and_continues_its_sequence() {
 }
 
 #[tokio::test]
-async fn version_2_starts_each_transaction_in_a_new_epoch() {
+async fn transaction_version_2_starts_each_transaction_in_a_new_epoch() {
     let expected = [
         "TxnOffsetCommit v5",
         "Produce v13 epoch 1 sequence 0",

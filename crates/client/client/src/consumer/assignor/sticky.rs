@@ -38,8 +38,8 @@ pub(super) fn assign(members: &[&Member], counts: &Counts) -> Assignments {
     plan.without_unrevoked(&owners)
 }
 
-/// Resolves each partition's current owner. The claim with the latest generation wins; a tie means
-/// no owner.
+/// Returns each partition's current owner, as an index into `members`. If several members report a
+/// partition as owned, the member with the latest generation wins; after a tie, there is no owner.
 fn owners(members: &[&Member], counts: &Counts) -> BTreeMap<TopicPartition, usize> {
     let mut claims: BTreeMap<TopicPartition, (i32, Option<usize>)> = BTreeMap::new();
     for (slot, member) in members.iter().enumerate() {
@@ -120,22 +120,19 @@ impl Plan<'_> {
     }
 
     fn without_unrevoked(self, owners: &BTreeMap<TopicPartition, usize>) -> Assignments {
-        // A partition that another member claims, even invalidly, stays unassigned until it is
-        // revoked.
-        let claimed: BTreeMap<&TopicPartition, Vec<usize>> = {
-            let mut claimed: BTreeMap<&TopicPartition, Vec<usize>> = BTreeMap::new();
-            for (slot, member) in self.members.iter().enumerate() {
-                for partition in &member.owned {
-                    claimed.entry(partition).or_default().push(slot);
-                }
+        // A partition that another member reports as owned stays unassigned until that member has
+        // revoked it, even if the report is invalid.
+        let mut claimed: BTreeMap<&TopicPartition, Vec<usize>> = BTreeMap::new();
+        for (slot, member) in self.members.iter().enumerate() {
+            for partition in &member.owned {
+                claimed.entry(partition).or_default().push(slot);
             }
-            claimed
-        };
+        }
         let is_free_for = |partition: &TopicPartition, slot: usize| {
             let by_another = claimed
                 .get(partition)
                 .is_some_and(|by| by.iter().any(|other| *other != slot));
-            // A stale claim does not block the owner from the latest generation.
+            // The owner keeps its partition even if a member of an older generation also reports it.
             owners.get(partition) == Some(&slot) || !by_another
         };
         let members = self.members.iter().zip(self.loads).enumerate();
@@ -163,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_gets_its_share_in_two_rounds() {
+    fn a_new_member_gets_its_partitions_in_the_second_rebalance() {
         let counts = counts(&[("t", 4)]);
         let mut members = vec![
             member("a", &["t"], &[("t", 0), ("t", 1), ("t", 2), ("t", 3)]),
@@ -185,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_claim_of_the_latest_generation_counts() {
+    fn a_partition_owned_by_two_members_stays_with_the_later_generation() {
         let mut stale = member("a", &["t"], &[("t", 0), ("t", 1)]);
         stale.generation = 0;
         let members = [stale, member("b", &["t"], &[("t", 0)])];
@@ -193,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn tied_claims_are_revoked_from_both_members() {
+    fn a_partition_owned_by_two_members_of_one_generation_is_revoked_from_both() {
         let members = [
             member("a", &["t"], &[("t", 0)]),
             member("b", &["t"], &[("t", 0)]),

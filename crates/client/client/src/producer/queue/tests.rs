@@ -113,7 +113,7 @@ fn one_batch_is_in_flight_until_the_first_ack_then_five() {
 }
 
 #[test]
-fn failed_batches_are_resent_in_order_after_all_complete() {
+fn failed_batches_are_resent_in_order_once_no_batch_is_in_flight() {
     let now = Instant::now();
     let (mut queue, _waiters) = after_first_ack(now, 6);
     let mut sent = take_all(&mut queue, now);
@@ -144,7 +144,7 @@ fn gap_after_an_incomplete_batch_is_retried_in_the_same_epoch() {
 }
 
 #[test]
-fn a_gap_that_cannot_close_begins_a_new_epoch() {
+fn a_sequence_gap_that_no_batch_can_fill_bumps_the_producer_epoch() {
     let now = Instant::now();
     let (mut queue, mut waiters) = after_first_ack(now, 3);
     let mut sent = take_all(&mut queue, now);
@@ -183,7 +183,7 @@ fn a_batch_of_unknown_outcome_keeps_its_sequence_after_an_earlier_one_expired() 
 }
 
 #[test]
-fn a_batch_that_is_too_large_is_split_in_its_place() {
+fn a_batch_that_is_too_large_is_split_and_keeps_its_send_order() {
     let now = Instant::now();
     let (mut queue, _waiters) = after_first_ack(now, 0);
     let (large, mut waiter) = batch(now, 1, 5);
@@ -226,7 +226,7 @@ fn unsent_batch_expires_as_definitely_not_written() {
 }
 
 #[test]
-fn sequences_wrap_after_the_largest() {
+fn sequence_numbers_wrap_to_zero_after_i32_max() {
     let now = Instant::now();
     let (mut queue, _waiters) = after_first_ack(now, 0);
     queue.next_sequence = i32::MAX;
@@ -278,7 +278,7 @@ fn full_window_does_not_schedule_an_early_wakeup() {
 }
 
 #[test]
-fn a_forgotten_producer_resends_only_what_cannot_be_stored() {
+fn after_unknown_producer_id_only_batches_that_cannot_be_in_the_log_are_resent() {
     let now = Instant::now();
     let forgotten = || Outcome::OutOfOrder {
         code: ErrorCode::UnknownProducerId,

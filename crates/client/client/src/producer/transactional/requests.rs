@@ -143,7 +143,7 @@ impl Session {
         self.group.take_if(|group| group.key() != offsets.group_id);
         let group = self.group.get_or_insert_with(|| {
             let version = self.version.api_version_max(TXN_OFFSET_COMMIT_V1_MAX);
-            // Version 6 has topic ids instead of names.
+            // Stop at TxnOffsetCommit v5, because v6 needs topic ids instead of names.
             Coordinator::new(self.coordinator.cluster().clone(), &offsets.group_id)
                 .capped(version.min(5))
         });
