@@ -1,7 +1,7 @@
 //! The client's connection pool and cached cluster metadata.
 //!
 //! # Invariants
-//! * There is one connection per address and [`Lane`], so requests on it stay in order.
+//! * There is one connection per address and [`ConnectionKind`], so requests on it stay in order.
 //! * One task at a time refreshes the metadata, at most once per retry backoff.
 
 mod call;
@@ -32,7 +32,7 @@ pub(crate) use refresh::Wanted;
 /// A class of requests with its own connection to each broker. Brokers respond in order, so a long
 /// fetch or JoinGroup would otherwise delay urgent requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Lane {
+pub(crate) enum ConnectionKind {
     /// Produce and Fetch requests.
     Data,
     /// Short requests: metadata, offsets, heartbeats and administration.
@@ -57,7 +57,7 @@ struct Inner {
     /// refreshed the metadata while it waited for the `refreshing` lock.
     refreshes: std::sync::atomic::AtomicU64,
     refresh_wanted: Notify,
-    slots: Mutex<HashMap<(String, Lane), Arc<Slot>>>,
+    slots: Mutex<HashMap<(String, ConnectionKind), Arc<Slot>>>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 }
@@ -168,18 +168,18 @@ impl Cluster {
     pub(crate) async fn connect(
         &self,
         broker: BrokerId,
-        lane: Lane,
+        kind: ConnectionKind,
         deadline: Instant,
     ) -> Result<Connection, RequestError> {
         let address = self.metadata().brokers.get(&broker).map(Node::address);
         let address = address.ok_or(RequestError::UnknownBroker(broker))?;
-        self.connect_to(&address, lane, deadline).await
+        self.connect_to(&address, kind, deadline).await
     }
 
     /// Closes the connection to an unresponsive broker. Takes an address, because a fenced broker
     /// is no longer in the metadata.
-    pub(crate) fn disconnect(&self, address: &str, lane: Lane, reason: &str) {
-        let slot = self.slot(address, lane);
+    pub(crate) fn disconnect(&self, address: &str, kind: ConnectionKind, reason: &str) {
+        let slot = self.slot(address, kind);
         // If the lock is held, another task is still connecting and there is nothing to close.
         if let Ok(state) = slot.state.try_lock()
             && let Some(connection) = &state.connection
@@ -191,13 +191,13 @@ impl Cluster {
     pub(crate) async fn connect_to(
         &self,
         address: &str,
-        lane: Lane,
+        kind: ConnectionKind,
         deadline: Instant,
     ) -> Result<Connection, RequestError> {
         if self.inner.shutdown.is_cancelled() {
             return Err(RequestError::Closed);
         }
-        let slot = self.slot(address, lane);
+        let slot = self.slot(address, kind);
         let mut state = timeout_at(deadline, slot.state.lock())
             .await
             .map_err(|_| RequestError::NotSentInTime)?;
@@ -232,9 +232,9 @@ impl Cluster {
         }
     }
 
-    fn slot(&self, address: &str, lane: Lane) -> Arc<Slot> {
+    fn slot(&self, address: &str, kind: ConnectionKind) -> Arc<Slot> {
         let mut slots = self.inner.slots.lock();
-        let slot = slots.entry((address.to_owned(), lane)).or_insert_with(|| {
+        let slot = slots.entry((address.to_owned(), kind)).or_insert_with(|| {
             let config = &self.inner.config;
             Arc::new(Slot {
                 state: tokio::sync::Mutex::new(SlotState {
@@ -248,9 +248,9 @@ impl Cluster {
     }
 
     /// Returns whether the last connection attempt to this address failed.
-    fn is_failing(&self, address: &str, lane: Lane) -> bool {
+    fn is_failing(&self, address: &str, kind: ConnectionKind) -> bool {
         let slots = self.inner.slots.lock();
-        let slot = slots.get(&(address.to_owned(), lane));
+        let slot = slots.get(&(address.to_owned(), kind));
         slot.and_then(|slot| {
             slot.state
                 .try_lock()

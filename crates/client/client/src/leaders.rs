@@ -10,7 +10,7 @@ use ottla_types::BrokerId;
 use ottla_wire::{ErrorCode, Request};
 
 use crate::{
-    cluster::{Cluster, Lane},
+    cluster::{Cluster, ConnectionKind},
     error::RequestError,
     metadata::TopicPartition,
 };
@@ -84,7 +84,7 @@ where
                 async move {
                     let request = |version| build(&queries, version);
                     let result = cluster
-                        .call_capped(leader, Lane::Control, cap, deadline, request)
+                        .call_capped(leader, ConnectionKind::Control, cap, deadline, request)
                         .await;
                     (queries, result)
                 }

@@ -47,7 +47,7 @@ impl Session {
     /// Commands call this before they report that nothing is wrong, such as "no partition is
     /// under-replicated" (guarantee `accurate-health`).
     pub(crate) async fn require_current(&self) -> Outcome {
-        Session::distrust(&self.admin.doubts().await)
+        Session::fail_if_unconfirmed(&self.admin.unconfirmed_brokers().await)
     }
 
     /// Warns if `topic`, such as `__consumer_offsets`, has offline partitions. A listing then omits
@@ -68,12 +68,14 @@ impl Session {
         }
     }
 
-    /// Fails if [`Admin::doubts`] found any broker that is unreachable or has stale metadata.
-    pub(crate) fn distrust(doubts: &BTreeMap<BrokerId, (NodeStatus, String)>) -> Outcome {
-        if doubts.is_empty() {
+    /// Fails if [`Admin::unconfirmed_brokers`] found any broker that is unreachable or has stale metadata.
+    pub(crate) fn fail_if_unconfirmed(
+        unconfirmed: &BTreeMap<BrokerId, (NodeStatus, String)>,
+    ) -> Outcome {
+        if unconfirmed.is_empty() {
             return Ok(());
         }
-        let reasons = Vec::from_iter(doubts.values().map(|(_, reason)| reason.as_str()));
+        let reasons = Vec::from_iter(unconfirmed.values().map(|(_, reason)| reason.as_str()));
         let message = format!("the cluster's state is unknown: {}", reasons.join("; "));
         Err(Failure::failed(message).hint("`ottla cluster health` shows what is wrong"))
     }

@@ -9,7 +9,8 @@ use ottla_wire::{
 
 use super::{Admin, AdminError, GroupDescription, GroupMember, route::missing_in_response};
 use crate::{
-    cluster::Lane, error::code, group::Coordinator, leaders::text, metadata::TopicPartition,
+    cluster::ConnectionKind, error::code, group::Coordinator, leaders::text,
+    metadata::TopicPartition,
 };
 
 /// Defines a method that describes a group with ConsumerGroupDescribe or ShareGroupDescribe. The two
@@ -26,7 +27,7 @@ macro_rules! describe {
                 let first = response.groups.first();
                 first.map_or(ErrorCode::None, |group| code(group.error_code))
             };
-            let response = coordinator.call(Lane::Control, self.deadline(), build, error_of).await?;
+            let response = coordinator.call(ConnectionKind::Control, self.deadline(), build, error_of).await?;
             let group = response.groups.first().ok_or_else(|| missing_in_response(name))?;
             let members = group.members.iter().map(|member| {
                 let assignment = member.assignment.topic_partitions.iter().flat_map(|topic| {

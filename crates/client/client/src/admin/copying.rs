@@ -19,7 +19,7 @@ use ottla_wire::{
 
 use super::{Admin, AdminError, check_item, replica_log::LAST_BY_NAME, route::missing_in_response};
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     connection::Connection,
     error::check,
     leaders::wire_name,
@@ -92,7 +92,10 @@ impl Admin {
         limits: FetchLimits,
     ) -> Result<Vec<Result<FetchedLog, ErrorCode>>, AdminError> {
         let deadline = self.deadline() + limits.wait;
-        let connection = self.cluster.connect(broker, Lane::Data, deadline).await?;
+        let connection = self
+            .cluster
+            .connect(broker, ConnectionKind::Data, deadline)
+            .await?;
         let has_ids = positions.iter().all(|position| position.topic_id.is_some());
         let cap = if has_ids { i16::MAX } else { LAST_BY_NAME };
         let version = connection.version_of::<FetchRequest>(cap)?;
@@ -142,7 +145,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let connection = self
             .cluster
-            .connect_to(address, Lane::Data, self.deadline())
+            .connect_to(address, ConnectionKind::Data, self.deadline())
             .await?;
         let version = connection.version_of::<FetchRequest>(i16::MAX)?;
         let mut position = LogPosition {

@@ -15,7 +15,7 @@ use ottla_wire::messages::{
 };
 
 use super::{Admin, AdminError, route::check_response};
-use crate::{cluster::Lane, error::RequestError};
+use crate::{cluster::ConnectionKind, error::RequestError};
 
 /// How long to wait for each broker's events. It is short, because operators need the history most
 /// during an outage, when some brokers do not respond.
@@ -84,7 +84,9 @@ impl Admin {
             let ask = |broker| async move {
                 let call = self
                     .cluster
-                    .call(broker, Lane::Control, deadline, |_| request.clone());
+                    .call(broker, ConnectionKind::Control, deadline, |_| {
+                        request.clone()
+                    });
                 let response = call.await?;
                 check_response(response.error_code, response.error_message.as_ref())?;
                 Ok(response)

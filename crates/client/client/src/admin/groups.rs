@@ -18,7 +18,7 @@ use ottla_wire::{
 
 use super::{Admin, AdminError, BrokerError, check_item, route::missing_in_response};
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     error::{RequestError, code},
     group::{self, CommittedOffset, Committer, Coordinator, GroupError},
     leaders::{by_topic, text, wire_name},
@@ -123,7 +123,7 @@ impl Admin {
         };
         let coordinator = self.coordinator(name);
         let result = coordinator
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await;
         let response = match result {
             Ok(response) => response,
@@ -193,7 +193,7 @@ impl Admin {
         };
         let coordinator = self.coordinator(name);
         coordinator
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await?;
         Ok(())
     }
@@ -222,7 +222,7 @@ impl Admin {
         let coordinator = self.coordinator(name);
         let results = group::commit(
             &coordinator,
-            &Committer::outside(),
+            &Committer::non_member(),
             offsets,
             self.deadline(),
         )
@@ -265,7 +265,7 @@ impl Admin {
         let error_of = |response: &OffsetDeleteResponse| code(response.error_code);
         let coordinator = self.coordinator(name);
         let response = coordinator
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await?;
         let mut results = BTreeMap::new();
         for topic in &response.topics {
@@ -309,7 +309,7 @@ impl Admin {
         let error_of = |response: &LeaveGroupResponse| code(response.error_code);
         let response = self
             .coordinator(name)
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await?;
         let rows = response.members.iter().map(|row| {
             let member = match &row.group_instance_id {

@@ -271,18 +271,18 @@ impl Admin {
     /// Asks every broker that the metadata lists as live to confirm its metadata with the controller
     /// quorum. Returns the brokers that are unreachable or stale, each with a reason. Unlike
     /// [`Admin::staleness`], this finds failures that the cluster itself has not detected yet.
-    pub fn doubts(&self) -> BoxFuture<'_, BTreeMap<BrokerId, (NodeStatus, String)>> {
+    pub fn unconfirmed_brokers(&self) -> BoxFuture<'_, BTreeMap<BrokerId, (NodeStatus, String)>> {
         Box::pin(async move {
             let ids = Vec::from_iter(self.cluster.metadata().brokers.keys().copied());
             let checks = ids.into_iter().map(|id| async move {
-                let doubt = match self.pinned_to(id).describe_health(QUORUM_LIMIT).await {
+                let finding = match self.pinned_to(id).describe_health(QUORUM_LIMIT).await {
                     Ok(own) => (NodeStatus::Stale, own.stale?.to_string()),
                     Err(_) => {
                         let reason = format!("broker {id} is listed as live, but does not respond");
                         (NodeStatus::Unreachable, reason)
                     }
                 };
-                Some((id, doubt))
+                Some((id, finding))
             });
             join_all(checks).await.into_iter().flatten().collect()
         })

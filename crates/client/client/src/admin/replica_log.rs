@@ -11,7 +11,7 @@ use ottla_wire::messages::{
 use super::{
     Admin, AdminError, check_item, replicas::DEBUGGING_REPLICA_ID, route::missing_in_response,
 };
-use crate::{cluster::Lane, leaders::wire_name, metadata::TopicPartition};
+use crate::{cluster::ConnectionKind, leaders::wire_name, metadata::TopicPartition};
 
 /// The last Fetch and Produce version that identifies topics by name.
 pub(super) const LAST_BY_NAME: i16 = 12;
@@ -49,7 +49,13 @@ impl Admin {
         self.brokers(deadline).await?;
         let response = self
             .cluster
-            .call_capped(broker, Lane::Control, LAST_BY_NAME, deadline, build)
+            .call_capped(
+                broker,
+                ConnectionKind::Control,
+                LAST_BY_NAME,
+                deadline,
+                build,
+            )
             .await?;
         check_item(response.error_code, None)?;
         let topic = response.responses.into_iter().next();

@@ -9,7 +9,7 @@ use ottla_types::BrokerId;
 use ottla_wire::{ErrorCode, Request};
 
 use super::{Admin, AdminError, BrokerError};
-use crate::{cluster::Lane, error::RequestError};
+use crate::{cluster::ConnectionKind, error::RequestError};
 
 /// A broker that is absent from the metadata for this long is treated as gone rather than
 /// restarting.
@@ -39,7 +39,7 @@ impl Admin {
         if let Some(broker) = self.pinned {
             return Ok(self
                 .cluster
-                .call(broker, Lane::Group, deadline, &build)
+                .call(broker, ConnectionKind::Group, deadline, &build)
                 .await?);
         }
         let mut last = None;
@@ -47,7 +47,7 @@ impl Admin {
             for broker in self.brokers(deadline).await? {
                 let result = self
                     .cluster
-                    .call(broker, Lane::Control, deadline, &build)
+                    .call(broker, ConnectionKind::Control, deadline, &build)
                     .await;
                 match result {
                     Ok(response) => match error_of(&response) {
@@ -95,7 +95,7 @@ impl Admin {
         if self.pinned.is_some() {
             return Ok(self
                 .cluster
-                .call(broker, Lane::Group, deadline, &build)
+                .call(broker, ConnectionKind::Group, deadline, &build)
                 .await?);
         }
         self.brokers(deadline).await?;
@@ -104,7 +104,7 @@ impl Admin {
         loop {
             match self
                 .cluster
-                .call(broker, Lane::Control, deadline, &build)
+                .call(broker, ConnectionKind::Control, deadline, &build)
                 .await
             {
                 Ok(response) => return Ok(response),

@@ -18,7 +18,7 @@ use ottla_wire::{
 
 use super::{Admin, AdminError, BrokerError, check_item};
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     error::code,
     leaders::{by_topic, text, wire_name},
     metadata::TopicPartition,
@@ -57,7 +57,7 @@ impl Admin {
         };
         let response = self
             .coordinator(name)
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await?;
         let mut offsets = Vec::new();
         for topic in response.groups.iter().flat_map(|group| &group.topics) {
@@ -101,7 +101,7 @@ impl Admin {
         let error_of = |response: &AlterShareGroupOffsetsResponse| code(response.error_code);
         let response = self
             .coordinator(name)
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await?;
         let rows = response.responses.iter().flat_map(|topic| {
             topic.partitions.iter().map(|row| {
@@ -135,7 +135,7 @@ impl Admin {
         let error_of = |response: &DeleteShareGroupOffsetsResponse| code(response.error_code);
         let response = self
             .coordinator(name)
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await?;
         let rows = response.responses.iter().map(|topic| {
             (

@@ -12,7 +12,8 @@ use ottla_wire::{
 
 use super::{Admin, AdminError, GroupDescription, GroupMember, route::missing_in_response};
 use crate::{
-    cluster::Lane, error::code, group::Coordinator, leaders::text, metadata::TopicPartition,
+    cluster::ConnectionKind, error::code, group::Coordinator, leaders::text,
+    metadata::TopicPartition,
 };
 
 impl Admin {
@@ -62,7 +63,7 @@ impl Admin {
             first.map_or(ErrorCode::None, |group| code(group.error_code))
         };
         let mut response = coordinator
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await?;
         response
             .groups

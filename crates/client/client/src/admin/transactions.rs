@@ -16,7 +16,7 @@ use ottla_wire::{
 
 use super::{Admin, AdminError, ProducerState, route::missing_in_response};
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     error::{check, code},
     group::Coordinator,
     leaders::{PartitionQuery, query_leaders, text, wire_name},
@@ -102,7 +102,7 @@ impl Admin {
             DescribeTransactionsRequest::default()
                 .with_transactional_ids(vec![TransactionalId(text(id))])
         };
-        let described = coordinator.call(Lane::Control, deadline, build, |response| {
+        let described = coordinator.call(ConnectionKind::Control, deadline, build, |response| {
             let row = response.transaction_states.first();
             row.map_or(ErrorCode::None, |row| code(row.error_code))
         });
@@ -136,9 +136,12 @@ impl Admin {
                 .with_transaction_timeout_ms(timeout_ms)
         };
         Coordinator::for_transaction(self.cluster.clone(), id)
-            .call(Lane::Control, self.deadline(), build, |response| {
-                code(response.error_code)
-            })
+            .call(
+                ConnectionKind::Control,
+                self.deadline(),
+                build,
+                |response| code(response.error_code),
+            )
             .await?;
         Ok(())
     }

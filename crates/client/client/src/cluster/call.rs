@@ -8,7 +8,7 @@ use tokio::{sync::mpsc, time::Instant};
 use ottla_types::BrokerId;
 use ottla_wire::Request;
 
-use super::{Cluster, Lane};
+use super::{Cluster, ConnectionKind};
 use crate::{error::RequestError, metadata::Node};
 
 /// Timeout for one attempt of a request that any broker can serve.
@@ -19,11 +19,11 @@ impl Cluster {
     pub(crate) async fn call<R: Request>(
         &self,
         broker: BrokerId,
-        lane: Lane,
+        kind: ConnectionKind,
         deadline: Instant,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, RequestError> {
-        self.call_capped(broker, lane, i16::MAX, deadline, build)
+        self.call_capped(broker, kind, i16::MAX, deadline, build)
             .await
     }
 
@@ -31,12 +31,12 @@ impl Cluster {
     pub(crate) async fn call_capped<R: Request>(
         &self,
         broker: BrokerId,
-        lane: Lane,
+        kind: ConnectionKind,
         cap: i16,
         deadline: Instant,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, RequestError> {
-        let connection = self.connect(broker, lane, deadline).await?;
+        let connection = self.connect(broker, kind, deadline).await?;
         let version = connection.version_of::<R>(cap)?;
         let request = build(version);
         let response_deadline = deadline.min(Instant::now() + self.config().request_timeout);
@@ -47,11 +47,11 @@ impl Cluster {
     pub(crate) async fn call_long<R: Request>(
         &self,
         broker: BrokerId,
-        lane: Lane,
+        kind: ConnectionKind,
         deadline: Instant,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, RequestError> {
-        let connection = self.connect(broker, lane, deadline).await?;
+        let connection = self.connect(broker, kind, deadline).await?;
         let version = connection.version_of::<R>(i16::MAX)?;
         let request = build(version);
         connection.call(version, &request, deadline).await
@@ -123,7 +123,9 @@ impl Cluster {
         deadline: Instant,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, RequestError> {
-        let connection = self.connect_to(address, Lane::Control, deadline).await?;
+        let connection = self
+            .connect_to(address, ConnectionKind::Control, deadline)
+            .await?;
         let version = connection.version_of::<R>(i16::MAX)?;
         let request = build(version);
         connection.call(version, &request, deadline).await
@@ -135,11 +137,11 @@ impl Cluster {
         let metadata = self.metadata();
         let mut known: Vec<String> = metadata.brokers.values().map(Node::address).collect();
         known.shuffle(&mut rand::rng());
-        known.sort_by_key(|address| self.is_failing(address, Lane::Control));
+        known.sort_by_key(|address| self.is_failing(address, ConnectionKind::Control));
         let mut bootstrap = self.config().bootstrap.clone();
         bootstrap.shuffle(&mut rand::rng());
         bootstrap.retain(|address| !known.contains(address));
-        bootstrap.sort_by_key(|address| self.is_failing(address, Lane::Control));
+        bootstrap.sort_by_key(|address| self.is_failing(address, ConnectionKind::Control));
         known.extend(bootstrap);
         known
     }

@@ -17,7 +17,7 @@ use ottla_wire::{
 
 use super::{config::ConsumerConfig, partition::Position};
 use crate::{
-    cluster::{Cluster, Lane},
+    cluster::{Cluster, ConnectionKind},
     error::{RequestError, code},
     leaders::{by_topic, text, wire_name},
     metadata::{Metadata, Node, TopicPartition},
@@ -78,7 +78,7 @@ pub(super) async fn fetch(
     let deadline = Instant::now() + config.client.request_timeout;
     let build = |version: i16| request(config, &wanted, &ids, version);
     let result = cluster
-        .call_capped(broker, Lane::Data, cap, deadline, build)
+        .call_capped(broker, ConnectionKind::Data, cap, deadline, build)
         .await;
     let result = result.and_then(|response| match code(response.error_code) {
         ErrorCode::None => Ok(read(cluster, &metadata, &ids, response)),

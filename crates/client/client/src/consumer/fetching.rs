@@ -16,7 +16,7 @@ use super::{
     record::ConsumerError,
 };
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     error::is_stale_metadata,
     metadata::{Metadata, Node, TopicPartition},
     offsets::IsolationLevel,
@@ -120,8 +120,11 @@ impl Consumer {
             self.cluster.request_refresh();
         }
         for address in deposed {
-            self.cluster
-                .disconnect(&address, Lane::Data, "the partition leader changed");
+            self.cluster.disconnect(
+                &address,
+                ConnectionKind::Data,
+                "the partition leader changed",
+            );
         }
     }
 

@@ -13,7 +13,7 @@ use ottla_wire::{
 
 use super::leave::leave;
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     error::code,
     group::{Committer, Coordinator},
     leaders::text,
@@ -166,7 +166,7 @@ async fn run(
         let response = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            response = coordinator.call_once(Lane::Control, deadline, build) => response,
+            response = coordinator.call_once(ConnectionKind::Control, deadline, build) => response,
         };
         pause = timing.interval;
         match response.map(|response| code(response.error_code)) {

@@ -10,7 +10,7 @@ use ottla_wire::{
 };
 
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     error::code,
     group::{Committer, Coordinator},
     leaders::text,
@@ -35,7 +35,7 @@ pub(super) async fn leave(coordinator: &Coordinator, member: &Committer, deadlin
     };
     let error_of = |response: &LeaveGroupResponse| code(response.error_code);
     let left = coordinator
-        .call(Lane::Control, deadline, build, error_of)
+        .call(ConnectionKind::Control, deadline, build, error_of)
         .await;
     match left {
         Ok(_) | Err(crate::group::GroupError::Rejected(ErrorCode::UnknownMemberId)) => {}

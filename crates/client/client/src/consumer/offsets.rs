@@ -178,7 +178,7 @@ impl Consumer {
                 generation_id: self.generation_of(membership, offsets),
                 ..membership.committer()
             }),
-            None => Ok(Committer::outside()),
+            None => Ok(Committer::non_member()),
         }
     }
 

@@ -285,7 +285,7 @@ fn stale(member_id: String, instance_id: Option<String>) -> Committer {
     Committer {
         member_id,
         instance_id,
-        ..Committer::outside()
+        ..Committer::non_member()
     }
 }
 

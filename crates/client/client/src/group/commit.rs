@@ -18,7 +18,7 @@ use ottla_wire::{
 
 use super::{Coordinator, GroupError};
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     error::code,
     leaders::{by_topic, text, wire_name},
     metadata::TopicPartition,
@@ -64,7 +64,7 @@ pub(crate) struct Committer {
 
 impl Committer {
     /// Returns the identity of a non-member, which may commit only while the group is empty.
-    pub(crate) fn outside() -> Committer {
+    pub(crate) fn non_member() -> Committer {
         Committer {
             generation_id: -1,
             member_id: String::new(),
@@ -119,7 +119,7 @@ pub(crate) async fn commit(
             .unwrap_or(ErrorCode::None)
     };
     let response = coordinator
-        .call(Lane::Control, deadline, build, error_of)
+        .call(ConnectionKind::Control, deadline, build, error_of)
         .await?;
     let mut results = BTreeMap::new();
     for topic in response.topics {
@@ -190,7 +190,7 @@ pub(crate) async fn committed(
         request
     };
     let response = coordinator
-        .call(Lane::Control, deadline, build, first_error)
+        .call(ConnectionKind::Control, deadline, build, first_error)
         .await?;
     Ok(read_committed(&response))
 }

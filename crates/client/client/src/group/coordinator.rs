@@ -14,7 +14,7 @@ use ottla_wire::{
 
 use super::GroupError;
 use crate::{
-    cluster::{Cluster, Lane},
+    cluster::{Cluster, ConnectionKind},
     error::{RequestError, code},
     leaders::text,
     metadata::Node,
@@ -76,14 +76,14 @@ impl Coordinator {
     /// Sends one request to the coordinator without retrying, discovering it first if necessary.
     pub(crate) async fn call_once<R: Request>(
         &self,
-        lane: Lane,
+        kind: ConnectionKind,
         deadline: Instant,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, GroupError> {
         let broker = self.find(deadline).await?;
         let result = self
             .cluster
-            .call_capped(broker, lane, self.version_max, deadline, build)
+            .call_capped(broker, kind, self.version_max, deadline, build)
             .await;
         result.map_err(|error| {
             self.forget();
@@ -105,14 +105,16 @@ impl Coordinator {
             .brokers
             .get(&broker)
             .map(Node::address);
-        let call = self.cluster.call_long(broker, Lane::Group, deadline, build);
+        let call = self
+            .cluster
+            .call_long(broker, ConnectionKind::Group, deadline, build);
         let result = tokio::select! {
             biased;
             result = call => result,
             () = self.replaced(broker, deadline) => {
                 let reason = "the group coordinator changed";
                 let address = address.unwrap_or_default();
-                self.cluster.disconnect(&address, Lane::Group, reason);
+                self.cluster.disconnect(&address, ConnectionKind::Group, reason);
                 let reason = reason.to_owned();
                 Err(RequestError::Disconnected { address, reason })
             }
@@ -142,7 +144,7 @@ impl Coordinator {
     /// error.
     pub(crate) async fn call<R: Request>(
         &self,
-        lane: Lane,
+        kind: ConnectionKind,
         deadline: Instant,
         build: impl Fn(i16) -> R,
         error_of: impl Fn(&R::Response) -> ErrorCode,
@@ -153,7 +155,7 @@ impl Coordinator {
             // Limit each attempt, so that an unresponsive coordinator cannot use up the whole
             // deadline.
             let attempt_by = deadline.min(Instant::now() + ATTEMPT_MAX);
-            let last = match self.call_once(lane, attempt_by, &build).await {
+            let last = match self.call_once(kind, attempt_by, &build).await {
                 Ok(response) => match error_of(&response) {
                     ErrorCode::None => return Ok(response),
                     error if error.is_retriable() => {

@@ -21,7 +21,7 @@ use super::{
     request::{self, PartitionOutcomes},
 };
 use crate::{
-    cluster::{Cluster, Lane},
+    cluster::{Cluster, ConnectionKind},
     connection::Connection,
     error::RequestError,
     metadata::{Metadata, TopicPartition},
@@ -51,7 +51,7 @@ struct Request {
     probe_at: Instant,
 }
 
-enum Link {
+enum BrokerConnection {
     Connecting,
     Open(Connection),
 }
@@ -69,7 +69,7 @@ pub(super) struct Sender {
     metadata: watch::Receiver<Arc<Metadata>>,
     events: mpsc::Receiver<Event>,
     report: mpsc::Sender<Event>,
-    links: BTreeMap<BrokerId, Link>,
+    connections: BTreeMap<BrokerId, BrokerConnection>,
     requests: BTreeMap<u64, Request>,
     next_request: u64,
     /// The last partition sent to each broker. The next request starts after it, for fairness.
@@ -95,7 +95,7 @@ impl Sender {
             cluster,
             events,
             report,
-            links: BTreeMap::new(),
+            connections: BTreeMap::new(),
             requests: BTreeMap::new(),
             next_request: 0,
             served_last: BTreeMap::new(),
@@ -210,13 +210,13 @@ impl Sender {
             }
         }
         for (broker, partitions) in by_leader {
-            match self.links.get(&broker) {
-                Some(Link::Connecting) => {}
-                Some(Link::Open(connection)) if connection.is_open() => {
+            match self.connections.get(&broker) {
+                Some(BrokerConnection::Connecting) => {}
+                Some(BrokerConnection::Open(connection)) if connection.is_open() => {
                     let connection = connection.clone();
                     self.fill(broker, &connection, &metadata, &partitions, now);
                 }
-                Some(Link::Open(_)) | None => self.connect(broker),
+                Some(BrokerConnection::Open(_)) | None => self.connect(broker),
             }
         }
     }
@@ -250,12 +250,15 @@ impl Sender {
     }
 
     fn connect(&mut self, broker: BrokerId) {
-        self.links.insert(broker, Link::Connecting);
+        self.connections
+            .insert(broker, BrokerConnection::Connecting);
         let cluster = self.cluster.clone();
         let report = self.report.clone();
         let deadline = Instant::now() + self.cluster.config().connect_timeout;
         self.cluster.tasks().spawn(async move {
-            let result = cluster.connect(broker, Lane::Data, deadline).await;
+            let result = cluster
+                .connect(broker, ConnectionKind::Data, deadline)
+                .await;
             let _ = report.send(Event::Connected { broker, result }).await;
         });
     }
@@ -376,11 +379,12 @@ impl Sender {
         match event {
             Event::Connected { broker, result } => match result {
                 Ok(connection) => {
-                    self.links.insert(broker, Link::Open(connection));
+                    self.connections
+                        .insert(broker, BrokerConnection::Open(connection));
                 }
                 Err(error) => {
                     tracing::debug!(%broker, %error, "no connection for producing");
-                    self.links.remove(&broker);
+                    self.connections.remove(&broker);
                     self.cluster.request_refresh();
                     self.pause_partitions_of(broker);
                 }

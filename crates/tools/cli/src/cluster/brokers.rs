@@ -38,16 +38,16 @@ struct Broker {
 
 /// Lists the registered brokers, and then fails if the list may be stale.
 pub(crate) async fn describe(session: &Session) -> Outcome {
-    let doubts = &session.admin.doubts().await;
+    let unconfirmed = &session.admin.unconfirmed_brokers().await;
     let cluster = session.admin.describe_cluster().await?;
-    let flags = if doubts.is_empty() {
+    let flags = if unconfirmed.is_empty() {
         session.admin.broker_flags().await?
     } else {
         BTreeMap::new()
     };
     let rows = |mut nodes: Vec<Node>, status| {
         nodes.sort_by_key(|node| node.id);
-        let status = move |id| doubts.get(&id).map_or(status, |doubt| doubt.0);
+        let status = move |id| unconfirmed.get(&id).map_or(status, |(status, _)| *status);
         Vec::from_iter(nodes.into_iter().map(|node| Broker {
             id: node.id.get(),
             address: node.address(),
@@ -66,7 +66,7 @@ pub(crate) async fn describe(session: &Session) -> Outcome {
     };
     if session.format == Format::Json {
         print_json(&described)?;
-        return Session::distrust(doubts);
+        return Session::fail_if_unconfirmed(unconfirmed);
     }
     let controller = or_dash(described.controller);
     print(&format!(
@@ -83,7 +83,7 @@ pub(crate) async fn describe(session: &Session) -> Outcome {
         ]);
     }
     columns.print()?;
-    Session::distrust(doubts)
+    Session::fail_if_unconfirmed(unconfirmed)
 }
 
 /// Returns the `named` brokers, or all live brokers if none is named. Fails if a named broker is

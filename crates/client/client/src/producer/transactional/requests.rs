@@ -18,7 +18,7 @@ use ottla_wire::{
 
 use super::TransactionConfig;
 use crate::{
-    cluster::{Cluster, Lane},
+    cluster::{Cluster, ConnectionKind},
     connection::api_versions_request,
     error::code,
     group::{Coordinator, GroupError, GroupOffsets},
@@ -71,10 +71,12 @@ impl Session {
         deadline: Instant,
     ) -> Result<Session, GroupError> {
         let coordinator = Coordinator::for_transaction(cluster.clone(), &config.transactional_id);
-        let versions =
-            coordinator.call(Lane::Control, deadline, api_versions_request, |response| {
-                code(response.error_code)
-            });
+        let versions = coordinator.call(
+            ConnectionKind::Control,
+            deadline,
+            api_versions_request,
+            |response| code(response.error_code),
+        );
         let has_v2 = versions.await?.finalized_features.iter().any(|feature| {
             feature.name.as_str() == "transaction.version" && feature.max_version_level >= 2
         });
@@ -225,7 +227,12 @@ async fn call<R: Request + Clone>(
     error_of: fn(&R::Response) -> ErrorCode,
 ) -> Result<R::Response, GroupError> {
     coordinator
-        .call(Lane::Control, deadline, |_| request.clone(), error_of)
+        .call(
+            ConnectionKind::Control,
+            deadline,
+            |_| request.clone(),
+            error_of,
+        )
         .await
 }
 
