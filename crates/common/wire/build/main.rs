@@ -1,8 +1,8 @@
 //! Expands `schemas.in` and `admin.in` into the message types (`messages.rs`) and the list of APIs
 //! (`apis.rs`).
 //!
-//! A codec is one call per field into `src/value.rs`, without generics or error paths, which keeps
-//! the compile time low.
+//! Each generated encoder and decoder makes one call per field into `src/value.rs`. The generated
+//! code has no generics or error paths, which keeps the compile time low.
 
 mod field;
 mod syntax;
@@ -14,7 +14,8 @@ use heck::ToSnakeCase;
 use crate::{field::Field, syntax::Struct};
 
 fn main() -> io::Result<()> {
-    // Cargo also reruns the script when it recompiles it, which covers the included files.
+    // The two schema files need no entry: `include_str!` makes Cargo recompile this script when they
+    // change, and Cargo reruns a recompiled script.
     println!("cargo::rerun-if-changed=build");
     let files = [include_str!("../schemas.in"), include_str!("../admin.in")];
     let structs = Vec::from_iter(files.into_iter().flat_map(syntax::parse));

@@ -9,8 +9,8 @@ use crate::{
     messages,
 };
 
-/// The name that our client reports in ApiVersions (KIP-511). Only such a client is told the keys of
-/// the admin service, because others may print or mishandle keys that they do not know.
+/// The name that our client reports in ApiVersions (KIP-511). The broker lists the API keys of the
+/// admin service only for this client, because other clients may print or mishandle unknown keys.
 pub const CLIENT_SOFTWARE_NAME: &str = "ottla-client";
 
 /// A request message, tied to its API and to the type of its response.
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_sorted_and_round_trip() {
+    fn api_keys_are_sorted_and_map_back_to_their_api() {
         assert!(Api::ALL.is_sorted_by_key(|api| api.key()));
         for api in Api::ALL {
             assert_eq!(Api::from_key(api.key()), Some(*api));

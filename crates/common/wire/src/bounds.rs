@@ -4,8 +4,8 @@
 //! within the limits. That bounds the memory used by the decoder (guarantee
 //! `malformed-input-rejected`).
 //!
-//! Trailing bytes are ignored, as in Apache Kafka: librdkafka appends three to a flexible Metadata
-//! request for all topics.
+//! Trailing bytes are ignored, as in Apache Kafka: librdkafka appends three extra bytes to a
+//! flexible Metadata request for all topics.
 
 use bytes::Buf;
 
@@ -16,7 +16,8 @@ use crate::{
 
 /// Maximum number of unknown tagged fields in one message.
 const TAGS_MAX: usize = 4_096;
-/// Minimum charge for one struct in an array, since handlers build their own data per element.
+/// Minimum memory counted for one struct in an array. Handlers allocate their own data per element,
+/// so even a small struct costs this much.
 const STRUCT_BYTES: usize = 160;
 /// Upper bound on the decoded size of one string handle in an array.
 const STRING_BYTES: usize = 40;

@@ -44,7 +44,7 @@ impl<F> Writer<F> {
         Writer::appending(buf, flexible)
     }
 
-    /// Continues a buffer that the caller frames.
+    /// Creates a writer that appends to `buf`. The caller writes the frame's length prefix.
     pub(crate) fn appending(buf: BytesMut, flexible: bool) -> Writer<F> {
         Writer {
             buf,

@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_dense_and_round_trip() {
+    fn error_codes_have_no_gaps_and_map_back_to_their_error() {
         let codes: Vec<i16> = ErrorCode::ALL.iter().map(|error| error.code()).collect();
         assert_eq!(codes, (-1..=136).collect::<Vec<i16>>());
         for error in ErrorCode::ALL {

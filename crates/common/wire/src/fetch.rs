@@ -54,8 +54,8 @@ pub struct FetchPartitionResponse<F> {
     pub current_leader: Option<CurrentLeader>,
     /// Aborted transactions (producer id, first offset); `None` for read_uncommitted.
     pub aborted_transactions: Option<Vec<(i64, i64)>>,
-    /// The broker that the consumer should fetch from next, or -1 for this one (version 11+,
-    /// KIP-392).
+    /// The broker that the consumer should fetch from next, or -1 to stay with the responding
+    /// broker (version 11+, KIP-392).
     pub preferred_read_replica: i32,
     pub records: Records<F>,
 }

@@ -1,7 +1,8 @@
-//! Ottla's protocol extension with which a node declares for whom a connection acts (ADR 30).
+//! Ottla's protocol extension that lets a node say on whose behalf it uses a connection (ADR 30).
 //!
-//! It is a tagged field (KIP-482) of ApiVersions that holds JSON. A broker that accepts the identity
-//! repeats the field in its response. Other brokers ignore it, so the client must check for that.
+//! The identity is sent as JSON in a tagged field (KIP-482) of ApiVersions. A broker that accepts
+//! the identity echoes the field in its response. A broker without the extension silently ignores
+//! the field, so the client must check for the echo.
 
 use std::net::IpAddr;
 

@@ -7,7 +7,7 @@ use bytes::{Buf, BytesMut};
 
 /// Minimum buffer capacity to reserve before a socket read.
 const READ_BYTES_MIN: usize = 16 * 1024;
-/// Buffer capacity that a frame may claim by its length prefix before more data has arrived.
+/// Maximum buffer capacity to reserve for a frame of which only the length prefix has arrived.
 const READ_BYTES_FIRST: usize = 256 * 1024;
 
 /// An invalid frame length, after which the connection must be closed.
@@ -19,7 +19,7 @@ pub enum FrameError {
     TooLarge { bytes: usize, limit_bytes: usize },
 }
 
-/// What a read buffer holds at its start: a complete frame, or only part of one.
+/// What a read buffer holds at its start: a complete frame or a partial frame.
 #[derive(Debug)]
 pub enum Frame {
     /// A complete frame without its length prefix, split off the buffer without copying.
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_field_alone_reserves_little() {
+    fn a_large_length_prefix_without_data_reserves_only_a_small_buffer() {
         let mut buffer = BytesMut::from(&b"\x06\0\0\0"[..]); // A length prefix of 96 MiB.
         match next_frame(&mut buffer, 100 << 20) {
             Ok(Frame::Partial {

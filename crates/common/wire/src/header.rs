@@ -7,8 +7,7 @@ use crate::{
     codec::{FormatError, Reader},
 };
 
-/// Longer client ids are truncated to this many bytes before they are logged or stored (guarantee
-/// `malformed-input-rejected`).
+/// Longer client ids are truncated to this many bytes before they are logged or stored.
 const CLIENT_ID_BYTES_MAX: usize = 256;
 
 /// The fields that precede the body of every request.
@@ -27,8 +26,7 @@ pub enum HeaderError {
     /// The header is truncated, or contains an invalid length or client id.
     #[error("the request header is truncated or malformed")]
     Malformed,
-    /// The API key or version is unsupported, so the connection must be closed (guarantee
-    /// `malformed-input-rejected`).
+    /// The API key or version is unsupported, so the connection must be closed.
     #[error("api key {api_key} version {api_version} is not served")]
     Unsupported { api_key: i16, api_version: i16 },
     /// An ApiVersions request has an unsupported version. The broker must respond in version 0 with

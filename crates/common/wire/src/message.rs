@@ -50,7 +50,7 @@ pub enum DecodeError {
     Version(i16),
 }
 
-/// The schema of a message, the versions that it has, and the first of them that is flexible (KIP-482).
+/// A message's schema, its supported versions and its first flexible version (KIP-482).
 pub struct MessageSpec {
     pub(crate) versions: Versions,
     pub(crate) first_flexible: i16,

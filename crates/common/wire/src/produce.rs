@@ -14,7 +14,8 @@ use crate::{
 };
 
 /// Ottla's tagged field (KIP-482) for a conditional append: an int64 at the top level of a
-/// non-transactional Produce request. If the log ends elsewhere, the error is OFFSET_OUT_OF_RANGE.
+/// non-transactional Produce request. If the log end offset differs from this value, the append
+/// fails with OFFSET_OUT_OF_RANGE.
 pub const EXPECTED_OFFSET_TAG: u16 = 20_328;
 
 /// A Produce request of versions 3 to 13.

@@ -1,4 +1,4 @@
-//! A zero-copy encoder for the ShareFetch response (KIP-932), like that of the Fetch response.
+//! A zero-copy encoder for the ShareFetch response (KIP-932). It works like the Fetch encoder.
 
 use bytes::BufMut;
 use uuid::Uuid;
@@ -21,7 +21,7 @@ pub struct ShareFetchResponse<F> {
     pub error: ShareFailure,
     /// How long the acquired records are locked.
     pub acquisition_lock_timeout_ms: i32,
-    /// The partitions with something to report, by topic id.
+    /// The partitions to include in the response, by topic id.
     pub topics: Vec<(Uuid, Vec<SharePartitionResponse<F>>)>,
     /// Addresses of the brokers referenced by `current_leader` fields.
     pub node_endpoints: Vec<NodeEndpoint>,
@@ -75,7 +75,7 @@ impl<F> ShareFetchResponse<F> {
 }
 
 impl<F> SharePartitionResponse<F> {
-    /// Creates a row without records and errors.
+    /// Creates a partition response with no records and no error.
     pub fn new(partition_index: i32) -> SharePartitionResponse<F> {
         SharePartitionResponse {
             partition_index,

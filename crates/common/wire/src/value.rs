@@ -54,7 +54,8 @@ impl Encoder {
         self.rejected_field.get_or_insert(name);
     }
 
-    /// Ends a struct. `known` has the tag of each field, whether to write it, and its value.
+    /// Writes the tagged fields that end a struct. `known` lists, for each field of the schema, its
+    /// tag, whether to write it, and its value.
     #[inline(never)]
     pub(crate) fn tagged_fields(
         &mut self,
@@ -111,7 +112,8 @@ impl Decoder {
         self.take(Reader::length)
     }
 
-    /// Ends a struct. `known` has the tag of each field, whether the version has it, and its value.
+    /// Reads the tagged fields that end a struct. `known` lists, for each field of the schema, its
+    /// tag, whether this version has the field, and where to store its value.
     #[inline(never)]
     pub(crate) fn tagged_fields(
         &mut self,
@@ -211,7 +213,8 @@ impl Nullable for Bytes {
     fn write_nullable(value: Option<&Self>, out: &mut Encoder) {
         out.writer.length(value.map(Bytes::len));
         if let Some(bytes) = value {
-            // Leave room for the fields after large records, which would otherwise be copied again.
+            // Reserve extra space, so that the fields after large records do not make the buffer
+            // grow, which would copy the records again.
             out.writer.buf.reserve(bytes.len() + bytes.len() / 16);
             out.writer.buf.put_slice(bytes);
         }

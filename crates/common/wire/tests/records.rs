@@ -1,4 +1,4 @@
-//! Compares the hand-written Produce and Fetch codecs with the generated ones.
+//! Compares the hand-written Produce and Fetch codecs with the generated codecs.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_wire::{
@@ -261,7 +261,7 @@ proptest! {
 }
 
 #[test]
-fn large_records_are_chunks_and_small_ones_are_not() {
+fn a_fetch_response_shares_large_records_and_copies_small_ones() {
     let partition = |records| FetchPartitionResponse::<()> {
         partition_index: 0,
         error_code: ErrorCode::None,

@@ -201,7 +201,7 @@ fn apache_kafka_encodes_every_message_to_the_same_bytes() {
 }
 
 #[test]
-fn an_older_version_drops_only_ignorable_fields() {
+fn encoding_an_older_version_drops_ignorable_fields_and_rejects_others() {
     let ignorable = HeartbeatResponse::default().with_throttle_time_ms(5);
     assert_eq!(encode(&ignorable, 0), [0, 0][..]);
     let request = HeartbeatRequest::default().with_group_instance_id(Some("i".into()));
@@ -273,8 +273,8 @@ fn every_truncation_is_an_error() {
     }
 }
 
-/// `malformed-input-rejected`: a negative length or one that exceeds the message, at any position,
-/// fails the bounds check.
+/// A length that is negative or exceeds the message fails the bounds check, wherever it is
+/// (guarantee `malformed-input-rejected`).
 #[test]
 fn invalid_lengths_never_reach_the_generated_decoder() {
     for case in cases() {
@@ -333,8 +333,8 @@ fn elements_and_tags_are_bounded_by_the_size_of_the_request() {
     assert!(!decodes(Api::Heartbeat, 4, tags.into()));
 }
 
-/// `bounded-resources`: handlers copy the topic name per partition, so name length times partition
-/// count is limited.
+/// Handlers copy the topic name per partition, so name length times partition count must be limited
+/// (guarantee `bounded-resources`).
 #[test]
 fn topic_name_length_times_partition_count_is_limited() {
     let deletes = |name_bytes: usize, partitions: i32| {
@@ -359,8 +359,8 @@ fn topic_name_length_times_partition_count_is_limited() {
     assert!(!deletes(10_000, 200_000));
 }
 
-/// `bounded-resources`: the group id is copied per committed offset, so id length times offset
-/// count is limited.
+/// The group id is copied per committed offset, so id length times offset count must be limited
+/// (guarantee `bounded-resources`).
 #[test]
 fn group_id_length_times_offset_count_is_limited() {
     let commits = |group_bytes: usize, partitions: i32| {
