@@ -8,7 +8,8 @@ use ottla_config::{ConfigErrors, ServerConfig};
 use ottla_remote::{Points, RemoteError};
 use ottla_server::ExitReason;
 
-/// The options are secret, so they have no argument, which other users of the machine could see.
+/// The environment variable with the bucket's options. They contain secrets, so there is no
+/// command-line argument for them: other users of the machine could see it.
 const OPTIONS_VARIABLE: &str = "OTTLA_REMOTE_STORAGE_OPTIONS";
 const CACHE_BYTES: usize = 64 << 20;
 

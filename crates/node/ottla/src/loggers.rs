@@ -159,7 +159,8 @@ impl fmt::Debug for ProcessLoggers {
     }
 }
 
-/// Recognizes the loggers of Kafka's classes. Their levels are kept and described, but select nothing.
+/// Returns whether `name` is the logger of an Apache Kafka class. The level of such a logger can be
+/// set and described, but has no effect on what is logged.
 fn is_kafka_logger(name: &str) -> bool {
     let is_in = |package| {
         let rest = name.strip_prefix(package);
@@ -293,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_loggers_keep_a_level_that_selects_nothing() {
+    fn the_level_of_a_kafka_logger_is_stored_but_does_not_change_the_filter() {
         let (loggers, applied) = loggers("info");
         for name in [
             "kafka",

@@ -27,12 +27,13 @@ use crate::{
 
 use queue::Queue;
 
-/// Set in a server. A client command writes directly, because it must lose no line.
+/// The queue of log lines, which only a server has. A client command writes to standard error
+/// directly, because the queue may drop lines.
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
 
-/// The levels that the root level does not change: of the audit log and of verbose libraries.
-/// Levels that the user gives for these targets override them.
-const FIXED: &str = "audit=info,openraft=off,h2=warn,hyper=warn,tonic=warn";
+/// Log levels of the audit log and of verbose libraries, which do not follow the root level. The user
+/// can still override them by naming these targets.
+const FIXED_LEVELS: &str = "audit=info,openraft=off,h2=warn,hyper=warn,tonic=warn";
 
 /// Initializes server logging and the panic hook. Returns a handle for changing log levels.
 pub(crate) fn start(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers>> {
@@ -48,12 +49,13 @@ pub(crate) fn start_for_client(logging: &Logging) -> Result<()> {
     start_at(logging, "warn").map(|_| ())
 }
 
-/// Prints the last line of a process after the log lines, whatever the log level is.
+/// Prints a final message before the process exits. The message comes after all queued log lines,
+/// and is printed at every log level.
 pub(crate) fn print_last(line: std::fmt::Arguments<'_>) {
     let _ = Stderr.write_all(format!("{line}\n").as_bytes());
 }
 
-/// Standard error, through the queue if there is one.
+/// A writer to standard error. In a server, it writes through [`QUEUE`].
 struct Stderr;
 
 impl Write for Stderr {
@@ -72,7 +74,7 @@ impl Write for Stderr {
 
 fn start_at(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers>> {
     let level = logging.log_level.as_deref().unwrap_or(default_level);
-    let directives = format!("{FIXED},{level}");
+    let directives = format!("{FIXED_LEVELS},{level}");
     let filter =
         EnvFilter::try_new(&directives).with_context(|| format!("invalid log level {level:?}"))?;
     let (filter, handle) = reload::Layer::new(filter);

@@ -17,8 +17,8 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 
 use crate::arguments::Arguments;
 
-/// Largest allocation that glibc should serve from its heap. This covers record buffers; larger
-/// ones benefit from `mmap`, which grows them without copying.
+/// Largest allocation that glibc should serve from its heap. This covers record buffers. Larger
+/// allocations benefit from `mmap`, which grows them without copying.
 const KEPT_BLOCK_BYTES: usize = 4 << 20;
 
 fn main() -> ExitCode {

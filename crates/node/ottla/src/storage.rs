@@ -6,10 +6,13 @@ use ottla_cli::{StorageCommand, StorageReport};
 use ottla_server::{FormatOptions, describe_storage, format_storage};
 
 pub(crate) fn run(command: StorageCommand) -> Result<StorageReport, Box<dyn Error>> {
-    let (text, has_problems) = match command {
+    match command {
         StorageCommand::Info { config } => {
             let info = describe_storage(&config)?;
-            (info.text, info.has_problems)
+            Ok(StorageReport {
+                text: info.text,
+                has_problems: info.has_problems,
+            })
         }
         StorageCommand::Format {
             config,
@@ -22,8 +25,10 @@ pub(crate) fn run(command: StorageCommand) -> Result<StorageReport, Box<dyn Erro
                 ignore_formatted,
                 standalone,
             };
-            (format_storage(&config, &options)?, false)
+            Ok(StorageReport {
+                text: format_storage(&config, &options)?,
+                has_problems: false,
+            })
         }
-    };
-    Ok(StorageReport { text, has_problems })
+    }
 }

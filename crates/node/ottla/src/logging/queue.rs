@@ -1,11 +1,11 @@
-//! Writes a server's log lines on a thread of their own, so that a pipe that nobody reads, or a disk
-//! that hangs, blocks no other thread (guarantee `majority-stays-writable`).
+//! Writes a server's log lines on a dedicated thread. An unread pipe or a hung disk then blocks only
+//! that thread, and the node keeps serving (guarantee `majority-stays-writable`).
 //!
 //! # Invariants
-//! * While the output accepts lines, each is written before its caller goes on. So a client cannot
-//!   crowd lines out of the audit log, and a process that is killed has lost none.
-//! * One stuck write makes each caller wait at most once. Lines that do not fit meanwhile are dropped,
-//!   and their number is logged.
+//! * While the output works, a caller waits until its line is written. So a client cannot flood the
+//!   queue to push lines out of the audit log, and a killed process has lost no lines.
+//! * While a write is stuck, each caller waits at most once. Lines that do not fit into the queue
+//!   are then dropped, and their number is logged later.
 
 use std::{
     io::{self, Write},
@@ -14,18 +14,20 @@ use std::{
 };
 
 const THREAD_NAME: &str = "log";
-/// The limit while the output is stuck.
+/// Maximum size of the queue while the output is stuck.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
-/// The limit at other times. It is higher, so that no line is dropped once a stuck output resumes.
+/// Maximum size of the queue while the output makes progress. This limit is higher, so that no more
+/// lines are dropped once a stuck output resumes.
 const SLOW_QUEUED_BYTES_MAX: usize = 2 * QUEUED_BYTES_MAX;
-/// How long a caller waits for a write that does not end.
+/// Maximum time that a caller waits for its line to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 struct State {
     queued: Vec<u8>,
-    /// All bytes that were ever queued, and those of them that are written.
+    /// Total bytes queued since the start.
     accepted_bytes: usize,
+    /// Total bytes written to the output since the start.
     written_bytes: usize,
     dropped_lines: u64,
     /// The value of `written_bytes` at which a wait last timed out without progress.
@@ -54,7 +56,8 @@ impl Queue {
     pub(super) fn write(&self, line: &[u8]) {
         let mut state = self.state();
         let is_stuck = state.stuck_at == Some(state.written_bytes);
-        // An output that trickles is never stuck, but the callers' waits for it time out.
+        // A very slow output needs a limit too. It never counts as stuck, but callers time out and
+        // keep adding lines.
         let bytes_max = if is_stuck {
             QUEUED_BYTES_MAX
         } else {
@@ -97,7 +100,8 @@ impl Queue {
                     "dropped log lines, because standard error was blocked"
                 );
             }
-            // Other processes may share the pipe, which keeps only small writes in one piece.
+            // Write line by line. Other processes may share the pipe, and only small writes to a
+            // pipe are atomic.
             for line in bytes.split_inclusive(|byte| *byte == b'\n') {
                 let _ = output.write_all(line);
                 self.state().written_bytes += line.len();
@@ -134,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_queue_is_bounded_although_the_output_is_not_stuck() {
+    fn a_full_queue_drops_lines_even_if_the_output_is_not_stuck() {
         let queue = Queue::default();
         queue.state().queued = vec![0; SLOW_QUEUED_BYTES_MAX];
         queue.write(b"line\n");
@@ -142,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipe_that_nobody_reads_costs_lines_and_blocks_nobody() {
+    fn an_unread_pipe_drops_lines_instead_of_blocking_the_caller() {
         let (reader, writer) = io::pipe().unwrap();
         let queue = Queue::start(writer).unwrap();
         let line = |number: usize| format!("{number:01023}\n");
