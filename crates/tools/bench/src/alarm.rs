@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn alarms_ring_in_order_and_never_early() {
+    async fn alarms_fire_in_deadline_order_and_never_early() {
         let alarms = alarms(2).unwrap();
         let now = Instant::now();
         let late = now + Duration::from_millis(20);

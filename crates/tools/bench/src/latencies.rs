@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_right_to_three_digits() {
+    fn latency_percentiles_are_accurate_to_three_digits() {
         let mut latencies = uniform(1, 50_001);
         latencies.merge(&uniform(50_001, 100_001));
         assert_eq!(latencies.count(), 100_000);

@@ -40,8 +40,8 @@ impl Pace {
         }
     }
 
-    /// Returns the first record number of a client that sends `records` at a time. The clients are
-    /// staggered, so that they are not all due at the same time.
+    /// Returns the first record number of a client that sends `records` records per request. Each
+    /// client starts at a different number, so that the clients do not all send at the same time.
     pub(crate) fn first_number(&self, records: u64) -> u64 {
         self.schedule().map_or(0, |schedule| {
             records * u64::from(schedule.client) / u64::from(schedule.clients)

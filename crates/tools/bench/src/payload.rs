@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_have_their_size_and_differ() {
+    fn payload_values_have_the_requested_size_and_differ_from_each_other() {
         for size in [0, 1, 1000, TEXT_BYTES - 1, TEXT_BYTES + 1] {
             let mut payload = Payload::new(size).for_client(3);
             assert!((0..10).all(|_| payload.next().len() == size));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn stamps_are_read_by_their_own_run_only() {
+    fn a_timestamp_key_is_only_decoded_by_the_run_that_wrote_it() {
         let mut stamps = Stamps::new();
         for due_ns in 0..3000 {
             let key = stamps.stamp(due_ns);

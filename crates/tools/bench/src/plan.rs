@@ -20,8 +20,8 @@ pub enum Workload {
     EndToEnd,
     /// Produce in transactions. Latency is the time from beginning a transaction to its commit.
     Transactions,
-    /// Send one batch per request, again and again. Latency is the time from sending a request to
-    /// its response.
+    /// Send the same prebuilt batch repeatedly. Latency is the time from sending a request to its
+    /// response.
     Replay,
 }
 
@@ -39,9 +39,9 @@ pub struct Plan {
     /// Transaction settings. Each client appends `-` and its index to the transactional id.
     pub transaction: TransactionConfig,
     pub transaction_records: u32,
-    /// Records in each batch of a replay.
+    /// Number of records per batch, for [`Workload::Replay`].
     pub batch_records: usize,
-    /// Partitions that get a batch in each request of a replay.
+    /// Number of partitions that each request writes a batch to, for [`Workload::Replay`].
     pub request_partitions: NonZeroUsize,
     /// Size of each record value in bytes.
     pub record_bytes: usize,

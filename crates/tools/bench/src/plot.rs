@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_run_without_records_is_drawn_too() {
+    async fn the_plot_of_a_run_without_records_has_only_finite_numbers() {
         let run = Run::new(Duration::ZERO, Duration::from_secs(1), u64::MAX);
         let svg = plot("", &Report::new(&run, Measurements::new())).unwrap();
         assert!(!svg.contains("NaN") && !svg.contains("inf"));

@@ -30,8 +30,8 @@ impl Reader {
         partitions: Vec<TopicPartition>,
     ) -> Result<Reader, BenchError> {
         let timeout = config.client.request_timeout;
-        // The consumer prefetches at the log end before it is rewound, so keep that fetch from
-        // waiting.
+        // The consumer prefetches at the log end before the reader seeks back to the start. A short
+        // wait keeps that empty fetch from delaying the next pass.
         config.fetch_wait_max = Duration::from_millis(1);
         let mut consumer = Consumer::new(config)?;
         let first = offsets(&consumer, &partitions, OffsetSpec::Earliest, timeout).await?;

@@ -11,8 +11,9 @@ use crate::{
     run::Run,
 };
 
-/// Sends requests of `amount` each until the run ends, then waits for those in flight. An error
-/// code fails its request's records, and a broken connection fails the run.
+/// Sends Produce requests until the run ends, then waits for the responses in flight. `amount` is
+/// the content of one request. The records of a request that gets an error code count as failed.
+/// A broken connection fails the whole run.
 pub(crate) async fn replay(
     mut replayer: Replayer,
     run: Arc<Run>,
@@ -25,7 +26,7 @@ pub(crate) async fn replay(
     let mut measured = Measurements::new();
     let mut number = pace.first_number(amount.records);
     let sending = async {
-        // Dropping the sender ends the other future.
+        // Move the sender into this future, so that `receiving` ends when this future has ended.
         let sent = sent;
         while let Ok(slot) = slots.acquire().await
             && let Some(due_ns) = pace.next(&run, number).await
@@ -35,7 +36,7 @@ pub(crate) async fn replay(
         }
         Ok(())
     };
-    // This runs beside the sending, so that each response is timed when it arrives.
+    // Runs concurrently with `sending`, so that each response is timed when it arrives.
     let receiving = async {
         while let Some((due_ns, response, _slot)) = in_flight.recv().await {
             match response.await {

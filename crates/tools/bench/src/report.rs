@@ -64,17 +64,15 @@ pub struct ThroughputSample {
 impl Report {
     pub(crate) fn new(run: &Run, measured: Measurements) -> Report {
         let seconds = seconds(run.window_ns());
-        let sum = measured
-            .intervals
-            .iter()
-            .fold((0, 0), |sum, one| (sum.0 + one.records, sum.1 + one.bytes));
+        let records: u64 = measured.intervals.iter().map(|amount| amount.records).sum();
+        let bytes: u64 = measured.intervals.iter().map(|amount| amount.bytes).sum();
         let latencies = &measured.latencies;
         let curve = latencies.curve().into_iter();
         Report {
             seconds,
-            records: sum.0,
-            records_per_s: sum.0 as f64 / seconds,
-            mb_per_s: sum.1 as f64 / 1e6 / seconds,
+            records,
+            records_per_s: records as f64 / seconds,
+            mb_per_s: bytes as f64 / 1e6 / seconds,
             p50_ms: latencies.at_ms(50.0),
             p90_ms: latencies.at_ms(90.0),
             p99_ms: latencies.at_ms(99.0),
@@ -99,10 +97,10 @@ impl Report {
 /// Returns the throughput of every complete interval, including those without records.
 fn timeline(run: &Run, measured: &Measurements) -> Vec<ThroughputSample> {
     let interval_s = seconds(run.interval_ns());
-    let whole = run.window_ns() / run.interval_ns();
+    let complete_intervals = run.window_ns() / run.interval_ns();
     let amounts = measured.intervals.iter().copied();
     let amounts = amounts.chain(std::iter::repeat_with(Default::default));
-    (1..=whole)
+    (1..=complete_intervals)
         .zip(amounts)
         .map(|(number, amount)| ThroughputSample {
             seconds: number as f64 * interval_s,

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_time_between_warm_up_and_end_counts() {
+    async fn the_measurement_window_excludes_the_warm_up_and_the_end_time() {
         let run = Run::new(Duration::from_nanos(10), Duration::from_nanos(90), u64::MAX);
         let counted = [9, 10, 99, 100].map(|at| run.offset_in_window(at));
         assert_eq!(counted, [None, Some(0), Some(89), None]);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_run_ends_once_it_has_written_enough() {
+    async fn a_run_ends_early_at_its_limit_of_written_bytes() {
         let run = Run::new(Duration::ZERO, Duration::from_secs(60), 1000);
         run.add_written(1, 999);
         assert_eq!(run.end_ns(), 60_000_000_000);
