@@ -37,8 +37,8 @@ pub(crate) enum ConnectionKind {
     Data,
     /// Short requests: metadata, offsets, heartbeats and administration.
     Control,
-    /// Slow requests: JoinGroup and SyncGroup, which wait for other members, and health checks, which
-    /// wait for the quorum.
+    /// Slow requests: JoinGroup and SyncGroup, which wait for other members, and health checks,
+    /// which wait for the quorum.
     Group,
 }
 

@@ -42,8 +42,8 @@ pub struct ClientConfig {
     pub local_broker: Option<LocalBroker>,
 }
 
-/// A broker in the client's own process, which the client reaches through a Unix socket pair without
-/// TLS or a login.
+/// A broker in the client's own process, which the client reaches through a Unix socket pair
+/// without TLS or a login.
 #[derive(Clone, Debug)]
 pub struct LocalBroker {
     /// The `host:port` that the broker advertises.

@@ -130,8 +130,8 @@ impl Connection {
                 config.response_bytes_max,
                 Arc::clone(&shared),
             ));
-            // Report a failed login or version negotiation as a connect error, which tells the caller
-            // that its own request was not sent.
+            // Report a failed login or version negotiation as a connect error, which tells the
+            // caller that its own request was not sent.
             let not_sent = |error| match error {
                 RequestError::Authentication { .. } => error,
                 other => fail(other.to_string()),

@@ -217,7 +217,8 @@ impl Consumer {
             // committed.
             self.auto_commit(Instant::now());
             self.start_requests();
-            // Return errors before records, or busy partitions would hide a failing partition forever.
+            // Return errors before records, or busy partitions would hide a failing partition
+            // forever.
             if let Some(error) = self.errors.pop() {
                 return Err(error);
             }

@@ -1,5 +1,5 @@
-//! Decides from the collected observations whether a cluster is healthy, and whether a node is safe to
-//! stop. This module does no I/O.
+//! Decides from the collected observations whether a cluster is healthy, and whether a node is safe
+//! to stop. This module does no I/O.
 //!
 //! # Invariant
 //! Anything that could not be checked counts as a problem, and makes it unsafe to stop a node
@@ -27,7 +27,8 @@ const OBSTACLES_MAX: usize = 10;
 /// expired certificate, can affect every pair of nodes.
 const LOGINS_MAX: usize = 5;
 
-/// What is known about a cluster's nodes and partitions: see [`Admin::health`](crate::Admin::health).
+/// What is known about a cluster's nodes and partitions: see
+/// [`Admin::health`](crate::Admin::health).
 #[derive(Clone, Debug, Default)]
 pub struct Health {
     /// Whether the controller quorum is unavailable: no broker reaches an active controller that a
@@ -39,21 +40,25 @@ pub struct Health {
     pub brokers: BTreeMap<BrokerId, NodeStatus>,
     /// The flags of brokers, such as `maintenance`. A flag alone is not a health problem.
     pub flags: BTreeMap<BrokerId, Vec<String>>,
-    /// The hangs and demotions that brokers report about themselves, with each broker's worst first.
+    /// The hangs and demotions that brokers report about themselves, with each broker's worst
+    /// first.
     pub degradations: Vec<Degradation>,
-    /// The network links between the responding nodes. Empty for Apache Kafka, which measures no links.
+    /// The network links between the responding nodes. Empty for Apache Kafka, which measures no
+    /// links.
     pub links: Vec<Link>,
     /// Why replicas fail or partitions have no leader, as lowercase clauses. Each broker reports a
     /// limited number of partitions.
     pub obstacles: BTreeSet<(String, TopicPartition)>,
-    /// The replicas that are failing for a reason in [`Health::obstacles`], even if they are still in the ISR.
+    /// The replicas that are failing for a reason in [`Health::obstacles`], even if they are still
+    /// in the ISR.
     pub failing_replicas: BTreeSet<(BrokerId, TopicPartition)>,
     /// The reassignments that have begun and make no progress, with the reasons.
     pub blocked_moves: Vec<(String, TopicPartition)>,
-    /// Each Ottla broker's log directories that are `failed`, `stalled`, `full` or `demoted`, by path.
+    /// Each Ottla broker's log directories that are `failed`, `stalled`, `full` or `demoted`, by
+    /// path.
     pub degraded_dirs: BTreeMap<BrokerId, BTreeMap<String, String>>,
-    /// The brokers that cannot use their object storage bucket, or have not yet shown that they can,
-    /// with the reasons.
+    /// The brokers that cannot use their object storage bucket, or have not yet shown that they
+    /// can, with the reasons.
     pub bucket_problems: BTreeMap<BrokerId, Vec<String>>,
     /// The first problem of each mirror that has one. The text may quote the source cluster.
     pub mirror_problems: Vec<String>,
@@ -62,8 +67,8 @@ pub struct Health {
     pub login_problems: BTreeSet<String>,
     /// The test logins between nodes that got no answer, and so were neither accepted nor rejected.
     pub unchecked_logins: BTreeSet<UncheckedLogin>,
-    /// The brokers that truncated records which may have been acknowledged, and keep those records as
-    /// a stray of kind [`ottla_types::StrayKind::PossibleLoss`].
+    /// The brokers that truncated records which may have been acknowledged, and keep those records
+    /// as a stray of kind [`ottla_types::StrayKind::PossibleLoss`].
     pub possible_losses: Vec<BrokerId>,
     /// Notes for the operator that do not make the cluster unhealthy, as lowercase clauses.
     pub notices: Vec<String>,
@@ -310,15 +315,16 @@ impl Health {
         own.map(|found| NodeStatus::Degraded(found.kind)).min()
     }
 
-    /// Returns whether a node's broker is down, not registered, unreachable or stale. Further problems
-    /// of such a node are consequences, and are not reported.
+    /// Returns whether a node's broker is down, not registered, unreachable or stale. Further
+    /// problems of such a node are consequences, and are not reported.
     fn is_absent(&self, id: BrokerId) -> bool {
         self.brokers
             .get(&id)
             .is_some_and(|status| *status <= NodeStatus::Stale)
     }
 
-    /// Returns the problems of links that are not up, if `counts` is true for the nodes at both ends.
+    /// Returns the problems of links that are not up, if `counts` is true for the nodes at both
+    /// ends.
     fn link_problems(&self, counts: impl Fn(BrokerId) -> bool) -> Vec<Problem> {
         let mut silent = Vec::new();
         let mut unknown = Vec::new();
@@ -356,8 +362,8 @@ impl Health {
             .is_some_and(|status| *status > NodeStatus::Stale)
     }
 
-    /// Returns the failing logins between nodes. If no login fails, returns the unanswered logins for
-    /// which `counts` is true for both nodes.
+    /// Returns the failing logins between nodes. If no login fails, returns the unanswered logins
+    /// for which `counts` is true for both nodes.
     fn problems_with_logins(&self, counts: impl Fn(BrokerId) -> bool) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.login_problems.iter().cloned().map(Problem::Login));
         if problems.is_empty() {
@@ -415,8 +421,8 @@ impl Health {
         }
         risks.extend(self.risks_to_partitions(node));
         // Logins between nodes must work, because both the failover and the node's restart open new
-        // connections. But if `node` is not up, ignore its own unanswered logins: a degraded node may
-        // never finish a login, and stopping it is the remedy.
+        // connections. But if `node` is not up, ignore its own unanswered logins: a degraded node
+        // may never finish a login, and stopping it is the remedy.
         let roles = [self.brokers.get(&node), self.controllers.get(&node)];
         let is_up = roles.into_iter().flatten().min() == Some(&NodeStatus::Up);
         risks.extend(self.problems_with_logins(|id| id != node || is_up));
@@ -436,8 +442,8 @@ impl Health {
             .filter(|partition| partition.isr.contains(&node))
         {
             let name = || partition.partition.clone();
-            // Do not count a replica that is failing or whose broker is not up: it will soon leave the
-            // ISR.
+            // Do not count a replica that is failing or whose broker is not up: it will soon leave
+            // the ISR.
             let stays = |id: &BrokerId| {
                 *id != node
                     && self.brokers.get(id) == Some(&NodeStatus::Up)
@@ -469,8 +475,8 @@ impl Health {
     }
 
     /// Returns whether `node` is the reason why a partition accepts no writes now, so that stopping
-    /// the node would help. A healthy node is never the reason, even below min ISR, because the other
-    /// replicas are about to catch up from it.
+    /// the node would help. A healthy node is never the reason, even below min ISR, because the
+    /// other replicas are about to catch up from it.
     fn holds_up(&self, node: BrokerId, partition: &PartitionHealth, broken: &[&Link]) -> bool {
         let silent_links = broken.iter().filter(|link| {
             link.state == LinkState::Silent

@@ -14,8 +14,8 @@ use heck::ToSnakeCase;
 use crate::{field::Field, syntax::Struct};
 
 fn main() -> io::Result<()> {
-    // The two schema files need no entry: `include_str!` makes Cargo recompile this script when they
-    // change, and Cargo reruns a recompiled script.
+    // The two schema files need no entry: `include_str!` makes Cargo recompile this script when
+    // they change, and Cargo reruns a recompiled script.
     println!("cargo::rerun-if-changed=build");
     let files = [include_str!("../schemas.in"), include_str!("../admin.in")];
     let structs = Vec::from_iter(files.into_iter().flat_map(syntax::parse));

@@ -5,7 +5,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use ottla_records::FormatError;
 pub(crate) use ottla_records::Reader;
 
-/// Records up to this size are copied into the frame buffer, which is cheaper than a separate chunk.
+/// Records up to this size are copied into the frame buffer, which is cheaper than a separate
+/// chunk.
 pub(crate) const INLINE_BYTES_MAX: usize = 2 * 1024;
 
 /// One piece of an encoded frame. The chunks of a frame are written to the socket in order.

@@ -87,8 +87,8 @@ pub struct NodeEndpoint {
     pub rack: Option<StrBytes>,
 }
 
-/// The record batches of one partition in a response: none, bytes in memory, or a range of a segment
-/// file. `F` is the caller's handle to such a range, and `bytes` is its length.
+/// The record batches of one partition in a response: none, bytes in memory, or a range of a
+/// segment file. `F` is the caller's handle to such a range, and `bytes` is its length.
 #[derive(Debug)]
 pub enum Records<F> {
     Empty,

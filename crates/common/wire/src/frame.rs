@@ -7,7 +7,7 @@ use bytes::{Buf, BytesMut};
 
 /// Minimum buffer capacity to reserve before a socket read.
 const READ_BYTES_MIN: usize = 16 * 1024;
-/// Maximum buffer capacity to reserve for a frame of which only the length prefix has arrived.
+/// Maximum buffer capacity to reserve for a frame until more of its data has arrived.
 const READ_BYTES_FIRST: usize = 256 * 1024;
 
 /// An invalid frame length, after which the connection must be closed.
@@ -37,8 +37,8 @@ pub enum Frame {
 /// Removes the next complete frame from `buffer`, or reports how much more to read.
 ///
 /// # Errors
-/// The length prefix is negative or exceeds `limit_bytes`. The buffer is left unchanged, and no later
-/// frame can be read from it.
+/// The length prefix is negative or exceeds `limit_bytes`. The buffer is left unchanged, and no
+/// later frame can be read from it.
 pub fn next_frame(buffer: &mut BytesMut, limit_bytes: usize) -> Result<Frame, FrameError> {
     let Some(prefix) = buffer.first_chunk::<4>() else {
         return Ok(Frame::Partial {

@@ -72,7 +72,8 @@ impl ProduceRequest {
     /// Decodes the body of a Produce request without copying its records.
     ///
     /// # Errors
-    /// The body is truncated or malformed, or has more topics and partitions than a request may have.
+    /// The body is truncated or malformed, or has more topics and partitions than a request may
+    /// have.
     pub fn decode(body: BytesMut, version: i16) -> Result<ProduceRequest, FormatError> {
         let mut decoder = Decoder {
             reader: Reader::new(body, Api::Produce.is_flexible(version)),

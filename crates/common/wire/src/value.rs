@@ -1,6 +1,7 @@
 //! Encodes and decodes the values that messages consist of.
 //!
-//! The encoder and the decoder remember their first error, so the generated code has no error paths.
+//! The encoder and the decoder remember their first error, so the generated code has no error
+//! paths.
 
 use std::{collections::BTreeMap, convert::Infallible};
 
@@ -39,8 +40,8 @@ pub trait Nullable: Value + Default {
     }
 }
 
-/// The output to which generated code writes one version of a message. It remembers the first error, so
-/// that writing a field cannot fail.
+/// The output to which generated code writes one version of a message. It remembers the first
+/// error, so that writing a field cannot fail.
 pub struct Encoder {
     pub(crate) writer: Writer<Infallible>,
     pub(crate) version: i16,

@@ -82,8 +82,8 @@ pub(crate) enum Command {
     Dev(DevArguments),
     /// Generate certificates, users and settings for a secured development cluster
     ///
-    /// Prints the client settings. Running the command again keeps the certificate authority and the
-    /// passwords, and renews the nodes' certificate.
+    /// Prints the client settings. Running the command again keeps the certificate authority and
+    /// the passwords, and renews the nodes' certificate.
     DevCredentials(CredentialsArguments),
     /// Print the configuration reference as Markdown
     ConfigDocs,
@@ -110,7 +110,8 @@ pub(crate) struct CompletionArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArguments {
-    /// Properties file with Kafka's keys; without any configuration, runs a single node on localhost:9092
+    /// Properties file with Kafka's keys; without any configuration, runs a single node on
+    /// localhost:9092
     #[arg(long, short, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Set a config key, overriding the file and the environment (repeatable)
@@ -129,7 +130,8 @@ pub(crate) struct DevArguments {
     /// Kafka port of the first node; its controller port is 10 higher
     #[arg(long, default_value_t = 9092)]
     pub(crate) port: u16,
-    /// HTTP port of the first node; its schema registry port is 1 higher. The second and third node use ports that are 10000 and 20000 higher
+    /// HTTP port of the first node; its schema registry port is 1 higher. The second and third node
+    /// use ports that are 10000 and 20000 higher
     #[arg(long, default_value_t = 8080)]
     pub(crate) http_port: u16,
     /// Require TLS, SCRAM and ACLs, with generated certificates and passwords
@@ -155,7 +157,8 @@ pub(crate) struct CredentialsArguments {
     /// Comma-separated host names for the nodes' certificate, in addition to localhost
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) hosts: Vec<String>,
-    /// Also write the files that each host needs to DIR/HOST, so that a container can mount them instead of all of DIRECTORY
+    /// Also write the files that each host needs to DIR/HOST, so that a container can mount them
+    /// instead of all of DIRECTORY
     #[arg(long, value_name = "DIR", requires = "hosts")]
     pub(crate) per_host: Option<PathBuf>,
 }

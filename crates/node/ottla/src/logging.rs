@@ -31,8 +31,8 @@ use queue::Queue;
 /// directly, because the queue may drop lines.
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
 
-/// Log levels of the audit log and of verbose libraries, which do not follow the root level. The user
-/// can still override them by naming these targets.
+/// Log levels of the audit log and of verbose libraries, which do not follow the root level. The
+/// user can still override them by naming these targets.
 const FIXED_LEVELS: &str = "audit=info,openraft=off,h2=warn,hyper=warn,tonic=warn";
 
 /// Initializes server logging and the panic hook. Returns a handle for changing log levels.

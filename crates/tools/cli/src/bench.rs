@@ -69,8 +69,8 @@ The exit code is 1 if any record failed. Ctrl-C prints the results so far and ex
 const IN_FLIGHT_AT_RATE: usize = 1_000_000;
 const IN_FLIGHT: usize = 50_000;
 const LINGER: Duration = Duration::from_millis(5);
-/// Maximum `--in-flight` for the replay workload. A connection's send queue must have space for this
-/// many requests.
+/// Maximum `--in-flight` for the replay workload. A connection's send queue must have space for
+/// this many requests.
 const REPLAY_IN_FLIGHT_MAX: usize = 1_000;
 /// Maximum size of a replay request: the brokers' default `socket.request.max.bytes`.
 const REPLAY_BYTES_MAX: usize = 100 << 20;

@@ -121,8 +121,8 @@ async fn run_and_shrink(
     Ok(outcome)
 }
 
-/// Saves a run's report files and returns its text summary. Also prints the summary, unless standard
-/// output is reserved for JSON.
+/// Saves a run's report files and returns its text summary. Also prints the summary, unless
+/// standard output is reserved for JSON.
 fn report(arguments: &ChaosArguments, path: &Path, outcome: &ottla_chaos::Outcome) -> String {
     let next_steps = files::save_run(arguments, path, outcome);
     let text = summary::text(outcome, &next_steps);
@@ -187,8 +187,8 @@ async fn run_seeds(
     }
 }
 
-/// If standard input is a pipe, ends the run without its checks when the pipe closes. The cluster of
-/// `--serve` then does not outlive the test process that started it.
+/// If standard input is a pipe, ends the run without its checks when the pipe closes. The cluster
+/// of `--serve` then does not outlive the test process that started it.
 fn interrupt_when_input_ends(interrupts: watch::Sender<u32>) {
     // Node.js connects a child's standard input through a socket instead of a pipe.
     let is_pipe =
@@ -211,8 +211,8 @@ fn ignores_hangup() -> bool {
 }
 
 /// Overwrites the report file with a report that has no verdict. If this run is killed, the passing
-/// report of an earlier run is then not mistaken for its result. An unwritable path also fails here,
-/// before the long run starts.
+/// report of an earlier run is then not mistaken for its result. An unwritable path also fails
+/// here, before the long run starts.
 fn replace_earlier_report(arguments: &ChaosArguments) -> Outcome {
     let (path, report) = match arguments.seeds {
         Some(_) => (
@@ -238,7 +238,8 @@ fn unfinished(seed: Option<u64>) -> ottla_chaos::Outcome {
     ottla_chaos::Outcome::not_run(seed, ChaosError("the run did not finish".to_owned()))
 }
 
-/// Returns a placeholder outcome ("did not finish") and its text summary for each seed of `--seeds`.
+/// Returns a placeholder outcome ("did not finish") and its text summary for each seed of
+/// `--seeds`.
 fn unfinished_runs(arguments: &ChaosArguments) -> Vec<(ottla_chaos::Outcome, String)> {
     let run = |index| {
         let outcome = unfinished(Some(arguments.seed.unwrap_or(1).wrapping_add(index)));

@@ -2,8 +2,8 @@
 //!
 //! At a terminal, a command says what will be lost and waits for an answer. Without a terminal, it
 //! never reads standard input. It then proceeds if the loss can be undone, or if the user accepted
-//! the loss with an option such as `--unclean`; otherwise it fails unless `--yes` is given. A command
-//! that only does a dry run unless `--execute` is given never asks.
+//! the loss with an option such as `--unclean`; otherwise it fails unless `--yes` is given. A
+//! command that only does a dry run unless `--execute` is given never asks.
 
 use std::io::{self, IsTerminal};
 

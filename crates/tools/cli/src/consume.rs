@@ -55,7 +55,8 @@ const POLL_RECORDS_MAX: usize = 500;
 pub struct ConsumeArguments {
     #[command(flatten)]
     connection: Connection,
-    /// Topics to consume: names, or globs ('orders-*') or '/regex/' that are matched once, at startup
+    /// Topics to consume: names, or globs ('orders-*') or '/regex/' that are matched once, at
+    /// startup
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     /// Start at the earliest offset; with --group, only for partitions without a committed offset

@@ -75,11 +75,12 @@ enum MirrorCommand {
     Alter {
         #[command(flatten)]
         options: Options,
-        /// Regular expression that must match a topic's whole name; topics that were already copied are kept
+        /// Regular expression that must match a topic's whole name; topics that were already copied
+        /// are kept
         #[arg(long, value_name = "PATTERN")]
         topics: Option<String>,
-        /// From now on, copy all ACLs, quotas and users. A copied prefixed or wildcard ACL then also grants
-        /// access to a topic whose own ACL was deleted on this cluster
+        /// From now on, copy all ACLs, quotas and users. A copied prefixed or wildcard ACL then
+        /// also grants access to a topic whose own ACL was deleted on this cluster
         #[arg(long)]
         all_access: bool,
     },
@@ -91,12 +92,14 @@ enum MirrorCommand {
     /// Continue copying, or cancel a promotion that has not finished
     #[command(after_help = PAUSE_EXAMPLES)]
     Resume(Named),
-    /// Accept the gaps that `ottla mirror status` lists, such as records that the source deleted before they were copied
+    /// Accept the gaps that `ottla mirror status` lists, such as records that the source deleted
+    /// before they were copied
     #[command(after_help = "Examples:\n  ottla mirror accept-gaps old")]
     AcceptGaps(Named),
     /// Stop copying permanently, and make the copied topics writable
     Promote(promote::PromoteArguments),
-    /// Delete a mirror; unless it has been promoted, also delete the topics and settings that it copied
+    /// Delete a mirror; unless it has been promoted, also delete the topics and settings that it
+    /// copied
     #[command(after_help = EXAMPLES)]
     Delete {
         #[command(flatten)]

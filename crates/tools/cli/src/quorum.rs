@@ -63,7 +63,8 @@ enum QuorumCommand {
         #[command(flatten)]
         common: Common,
     },
-    /// Make a stopped controller the only voter, after a majority of the voters was permanently lost (Ottla only)
+    /// Make a stopped controller the only voter, after a majority of the voters was permanently
+    /// lost (Ottla only)
     #[command(
         after_help = "Examples:\n  ottla quorum recover --config server.properties\n  ottla quorum \
         recover --config server.properties --execute\n\nRun it without --execute on each surviving \
@@ -131,7 +132,8 @@ async fn add(session: &Session, Voter { id, host, port }: Voter) -> Outcome {
     // Kafka requires the new voter's directory id. If the node is also a broker and not yet in the
     // quorum, Ottla lists it as an observer with the broker's directory id, and accepts that id.
     let directory_id = observer.and_then(|replica| replica.directory_id);
-    // Give the broker a shorter timeout than the client's, so that its error message arrives in time.
+    // Give the broker a shorter timeout than the client's, so that its error message arrives in
+    // time.
     let timeout = session.timeout.mul_f64(0.9);
     let added = session
         .admin

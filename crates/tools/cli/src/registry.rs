@@ -22,7 +22,8 @@ const DEFAULT_PORT: u16 = 8081;
 /// The option that locates the schema registry.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RegistryUrls {
-    /// Comma-separated schema registry URLs (default: schema.registry.url from --command-config, or port 8081 of the bootstrap hosts)
+    /// Comma-separated schema registry URLs (default: schema.registry.url from --command-config, or
+    /// port 8081 of the bootstrap hosts)
     #[arg(
         long,
         env = "OTTLA_SCHEMA_REGISTRY",

@@ -1,9 +1,11 @@
-//! Kafka's everyday scripts, such as `kafka-topics.sh`, with Kafka's options, output and exit codes.
+//! Kafka's everyday scripts, such as `kafka-topics.sh`, with Kafka's options, output and exit
+//! codes.
 //!
 //! # Invariants
 //! * Each option of Kafka's tool either works, or fails with an error that names the option.
 //! * A destructive option does no more than in Kafka's tool.
-//! * If a requested change was not made, the script exits with 1, even where Kafka's tool exits with 0.
+//! * If a requested change was not made, the script exits with 1, even where Kafka's tool exits
+//!   with 0.
 
 mod acls;
 mod cluster;
@@ -49,8 +51,8 @@ const SCRIPTS: [&Script; 10] = [
     &storage::SCRIPT,
 ];
 
-/// Runs one of Kafka's scripts if the program's name or its first argument is the script's name, with
-/// or without `.sh`. Returns the exit code, or `None` if the command line names no script.
+/// Runs one of Kafka's scripts if the program's name or its first argument is the script's name,
+/// with or without `.sh`. Returns the exit code, or `None` if the command line names no script.
 #[must_use]
 pub fn run_script(storage: RunStorage) -> Option<ExitCode> {
     let mut words = std::env::args_os();

@@ -43,9 +43,9 @@ impl Session {
         }
     }
 
-    /// Fails unless every live broker responds and confirms its metadata with the controller quorum.
-    /// Commands call this before they report that nothing is wrong, such as "no partition is
-    /// under-replicated" (guarantee `accurate-health`).
+    /// Fails unless every live broker responds and confirms its metadata with the controller
+    /// quorum. Commands call this before they report that nothing is wrong, such as "no partition
+    /// is under-replicated" (guarantee `accurate-health`).
     pub(crate) async fn require_current(&self) -> Outcome {
         Session::fail_if_unconfirmed(&self.admin.unconfirmed_brokers().await)
     }
@@ -68,7 +68,8 @@ impl Session {
         }
     }
 
-    /// Fails if [`Admin::unconfirmed_brokers`] found any broker that is unreachable or has stale metadata.
+    /// Fails if [`Admin::unconfirmed_brokers`] found any broker that is unreachable or has stale
+    /// metadata.
     pub(crate) fn fail_if_unconfirmed(
         unconfirmed: &BTreeMap<BrokerId, (NodeStatus, String)>,
     ) -> Outcome {

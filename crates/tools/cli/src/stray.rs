@@ -52,7 +52,8 @@ enum StrayCommand {
     /// List stray partitions
     #[command(after_help = LIST_EXAMPLES)]
     List(Selection),
-    /// Turn a topic's strays back into partitions, with their original offsets; a dry run without --execute
+    /// Turn a topic's strays back into partitions, with their original offsets; a dry run without
+    /// --execute
     Import(import::ImportArguments),
     /// Delete strays permanently; a dry run without --execute
     Purge(PurgeArguments),

@@ -26,7 +26,8 @@ pub struct BlockingTransaction {
     /// The transactional id. `None` if no coordinator reports the producer, or if the caller lacks
     /// READ on the topic or DESCRIBE on the transactional id.
     pub transactional_id: Option<String>,
-    /// The transaction's start time in Unix milliseconds, if the coordinator tracks this transaction.
+    /// The transaction's start time in Unix milliseconds, if the coordinator tracks this
+    /// transaction.
     pub start_time_ms: Option<i64>,
     /// Each blocked partition, with the offset range from its last stable offset to its high
     /// watermark.

@@ -54,8 +54,8 @@ pub struct LogDir {
     pub usable_bytes: Option<i64>,
     /// The replicas stored in the directory.
     pub replicas: BTreeMap<TopicPartition, LogDirReplica>,
-    /// The future replicas in the directory: incomplete copies of replicas that are being moved here
-    /// from another log directory of the broker (KIP-113).
+    /// The future replicas in the directory: incomplete copies of replicas that are being moved
+    /// here from another log directory of the broker (KIP-113).
     pub future_replicas: BTreeMap<TopicPartition, LogDirReplica>,
     /// Whether the directory is cordoned, so that no new replicas are placed on it (KIP-1066).
     pub is_cordoned: bool,

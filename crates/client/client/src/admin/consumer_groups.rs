@@ -13,8 +13,8 @@ use crate::{
     metadata::TopicPartition,
 };
 
-/// Defines a method that describes a group with ConsumerGroupDescribe or ShareGroupDescribe. The two
-/// APIs have different message types with the same field names.
+/// Defines a method that describes a group with ConsumerGroupDescribe or ShareGroupDescribe. The
+/// two APIs have different message types with the same field names.
 macro_rules! describe {
     ($method:ident, $request:ident, $kind:ident $(, $instance_id:ident)?) => {
         pub(super) async fn $method(

@@ -49,7 +49,8 @@ pub struct LogPosition {
 pub struct FetchLimits {
     /// Maximum bytes for all partitions together. The first batch is returned even if it is larger.
     pub bytes: i32,
-    /// Maximum bytes for one partition. The response's first batch is returned even if it is larger.
+    /// Maximum bytes for one partition. The response's first batch is returned even if it is
+    /// larger.
     pub partition_bytes: i32,
     /// How long the broker waits for a record.
     pub wait: Duration,
@@ -62,8 +63,8 @@ pub struct FetchedLog {
     pub high_watermark: i64,
     /// Batches as they are stored. The last one may be incomplete.
     pub batches: Bytes,
-    /// Set if the leader's log has diverged from the caller's copy. The logs differ from this offset
-    /// on, or from an earlier offset (KIP-320).
+    /// Set if the leader's log has diverged from the caller's copy. The logs differ from this
+    /// offset on, or from an earlier offset (KIP-320).
     pub diverges_at: Option<i64>,
 }
 

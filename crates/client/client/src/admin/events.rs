@@ -20,8 +20,8 @@ use crate::{cluster::ConnectionKind, error::RequestError};
 /// How long to wait for each broker's events. It is short, because operators need the history most
 /// during an outage, when some brokers do not respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// ISR changes with the same message within this time are shown as one event, because the replicas of
-/// a restarted broker rejoin their ISRs in many small steps.
+/// ISR changes with the same message within this time are shown as one event, because the replicas
+/// of a restarted broker rejoin their ISRs in many small steps.
 const COMBINE_MS: u64 = 10_000;
 const NAMED_TOPICS_MAX: usize = 3;
 
@@ -54,7 +54,8 @@ pub struct EventHistory {
     /// Brokers may have evicted events up to this time, in Unix milliseconds. `None` if no event in
     /// the requested period was evicted.
     pub trimmed_ms: Option<i64>,
-    /// Whether a matching event may be missing, because it affected too many topics to list them all.
+    /// Whether a matching event may be missing, because it affected too many topics to list them
+    /// all.
     pub has_unnamed_topics: bool,
 }
 
@@ -148,8 +149,8 @@ fn merge(
 
 /// Reduces `events` to at most `limit`, and returns whether any were dropped.
 ///
-/// Drops events from the [`EventClass`] that has the most, so that a flood of rebalances cannot hide a
-/// broker failure. Within a class, drops the oldest event of the principal that has the most
+/// Drops events from the [`EventClass`] that has the most, so that a flood of rebalances cannot
+/// hide a broker failure. Within a class, drops the oldest event of the principal that has the most
 /// (guarantee `tenant-fairness`).
 pub fn limit_events(events: &mut Vec<ClusterEvent>, limit: usize) -> bool {
     let by_principal = ranks(events.iter().map(|event| (class(event), &*event.principal)));
@@ -166,8 +167,8 @@ pub fn limit_events(events: &mut Vec<ClusterEvent>, limit: usize) -> bool {
     !dropped.is_empty()
 }
 
-/// Returns the class of an event. For an unknown event kind, returns the kind's name as `Err`, so that
-/// each unknown kind counts as a separate class.
+/// Returns the class of an event. For an unknown event kind, returns the kind's name as `Err`, so
+/// that each unknown kind counts as a separate class.
 fn class(event: &ClusterEvent) -> Result<EventClass, &str> {
     let kind: EventKind = event.kind.parse().map_err(|_| &*event.kind)?;
     Ok(kind.class(event.severity.parse().ok()))
@@ -202,8 +203,8 @@ impl EventHistory {
     }
 }
 
-/// Prepares events for display: merges similar ISR changes that happened close together, and appends
-/// the affected partitions to each event's message.
+/// Prepares events for display: merges similar ISR changes that happened close together, and
+/// appends the affected partitions to each event's message.
 pub fn summarize_events(events: Vec<ClusterEvent>) -> Vec<ClusterEvent> {
     let is_isr_change = |event: &ClusterEvent| event.kind.parse() == Ok(EventKind::Isr);
     let mut combined: Vec<ClusterEvent> = Vec::new();

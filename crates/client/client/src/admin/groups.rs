@@ -128,7 +128,8 @@ impl Admin {
         let response = match result {
             Ok(response) => response,
             Err(error @ GroupError::Rejected(ErrorCode::GroupIdNotFound)) => {
-                // DescribeGroups knows only classic groups, so try the API of each other group type.
+                // DescribeGroups knows only classic groups, so try the API of each other group
+                // type.
                 let others = [
                     self.describe_consumer_group(&coordinator, name).boxed(),
                     self.describe_share_group(&coordinator, name).boxed(),

@@ -38,8 +38,8 @@ const LISTING_LIMIT: Duration = Duration::from_secs(10);
 /// How long to wait for proof that the controller quorum works. It must be well above 500 ms, the
 /// interval at which Kafka's idle voters fetch.
 const QUORUM_LIMIT: Duration = Duration::from_secs(2);
-/// How long to wait for the controller quorum in a second check, if a broker reports saturation. The
-/// metadata log may be on that broker's overloaded disk, and so be slow without having failed.
+/// How long to wait for the controller quorum in a second check, if a broker reports saturation.
+/// The metadata log may be on that broker's overloaded disk, and so be slow without having failed.
 const SATURATED_QUORUM_LIMIT: Duration = Duration::from_secs(10);
 const QUORUM_POLL: Duration = Duration::from_millis(50);
 /// How long to wait for a network link whose state is unknown because its ping is still unanswered.
@@ -79,8 +79,8 @@ impl Probe {
 impl Admin {
     /// Checks the controller quorum and every broker, network link and partition. Failures to check
     /// something are part of the result. The call takes about 0.1 s on a healthy Ottla cluster, and
-    /// about 3 s if nodes or links do not respond. If a broker's disk is saturated, the call waits up
-    /// to 10 s more for the quorum.
+    /// about 3 s if nodes or links do not respond. If a broker's disk is saturated, the call waits
+    /// up to 10 s more for the quorum.
     ///
     /// The caller needs DESCRIBE on the cluster and on all topics. Only Ottla brokers
     /// report links, hangs, a full disk or a controlled shutdown.
@@ -126,8 +126,8 @@ impl Admin {
         })
     }
 
-    /// Asks one broker whether it knows that its metadata is stale, and returns the reason if so. The
-    /// call costs one round trip.
+    /// Asks one broker whether it knows that its metadata is stale, and returns the reason if so.
+    /// The call costs one round trip.
     pub fn staleness(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async move {
             let admin = self.clone().timeout(self.timeout.min(RESPONSE_LIMIT));
@@ -136,8 +136,8 @@ impl Admin {
         })
     }
 
-    /// Returns each broker's flags, as in [`Health::flags`]. The result is empty if the caller lacks
-    /// DESCRIBE on the cluster.
+    /// Returns each broker's flags, as in [`Health::flags`]. The result is empty if the caller
+    /// lacks DESCRIBE on the cluster.
     ///
     /// # Errors
     /// No broker responded.
@@ -158,11 +158,12 @@ impl Admin {
     }
 
     /// Returns a partial [`Health`] with what `brokers` report about themselves, such as
-    /// [`Health::degradations`], [`Health::possible_losses`] and [`Health::links`]. Omits brokers that
-    /// do not respond. The call costs one round trip.
+    /// [`Health::degradations`], [`Health::possible_losses`] and [`Health::links`]. Omits brokers
+    /// that do not respond. The call costs one round trip.
     pub fn self_reports(&self, brokers: Vec<BrokerId>) -> BoxFuture<'_, Health> {
         Box::pin(async move {
-            // Fetch the metadata first, because a new client does not know the brokers' addresses yet.
+            // Fetch the metadata first, because a new client does not know the brokers' addresses
+            // yet.
             let _ = self.brokers(self.deadline()).await;
             let calls = brokers.into_iter().map(|id| async move {
                 let admin = self.pinned_to(id).timeout(self.timeout);
@@ -177,9 +178,9 @@ impl Admin {
         })
     }
 
-    /// Fills in [`Health::links`] for the nodes that `health` lists as responding. Also adds a broker
-    /// as not registered if its node is a voter with the broker role but is missing from `health`.
-    /// Waits at most `limit` for links that are not up.
+    /// Fills in [`Health::links`] for the nodes that `health` lists as responding. Also adds a
+    /// broker as not registered if its node is a voter with the broker role but is missing from
+    /// `health`. Waits at most `limit` for links that are not up.
     pub fn add_links<'a>(&'a self, health: &'a mut Health, limit: Duration) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let began = Instant::now();
@@ -208,8 +209,8 @@ impl Admin {
         })
     }
 
-    /// Asks each responding broker for its network links, and stores them in `health`. Returns false
-    /// if a broker did not report its links.
+    /// Asks each responding broker for its network links, and stores them in `health`. Returns
+    /// false if a broker did not report its links.
     async fn read_links(&self, health: &mut Health) -> bool {
         let mut brokers = Vec::from_iter(health.brokers.keys().copied());
         brokers.retain(|id| health.responds(LinkKind::Replication, *id));
@@ -268,9 +269,10 @@ impl Admin {
         Ok(blocked.collect())
     }
 
-    /// Asks every broker that the metadata lists as live to confirm its metadata with the controller
-    /// quorum. Returns the brokers that are unreachable or stale, each with a reason. Unlike
-    /// [`Admin::staleness`], this finds failures that the cluster itself has not detected yet.
+    /// Asks every broker that the metadata lists as live to confirm its metadata with the
+    /// controller quorum. Returns the brokers that are unreachable or stale, each with a reason.
+    /// Unlike [`Admin::staleness`], this finds failures that the cluster itself has not detected
+    /// yet.
     pub fn unconfirmed_brokers(&self) -> BoxFuture<'_, BTreeMap<BrokerId, (NodeStatus, String)>> {
         Box::pin(async move {
             let ids = Vec::from_iter(self.cluster.metadata().brokers.keys().copied());
@@ -341,8 +343,8 @@ impl Admin {
         join_all(probes).await.into_iter().flatten().collect()
     }
 
-    /// Queries one broker about itself, its disks and the controller quorum. Fails if the broker does
-    /// not respond.
+    /// Queries one broker about itself, its disks and the controller quorum. Fails if the broker
+    /// does not respond.
     async fn probe(
         self,
         id: BrokerId,
@@ -395,7 +397,8 @@ impl Admin {
             let quorum = self.describe_quorum().await?;
             let committed = *committed.get_or_insert(quorum.high_watermark);
             let statuses = quorum.statuses(elapsed, committed);
-            // Stop early if the only missing voters have been silent for longer than RESPONSE_LIMIT.
+            // Stop early if the only missing voters have been silent for longer than
+            // RESPONSE_LIMIT.
             let is_settled = statuses == quorum.statuses(RESPONSE_LIMIT.max(elapsed), 0);
             if is_settled || Instant::now() >= deadline {
                 let leader = quorum.leader.filter(|_| Health::has_majority(&statuses));
@@ -405,7 +408,8 @@ impl Admin {
         }
     }
 
-    /// Adds the state of every partition to `health`. `stored` are the topics that were found on the brokers' disks.
+    /// Adds the state of every partition to `health`. `stored` are the topics that were found on
+    /// the brokers' disks.
     async fn survey_topics(
         &self,
         health: &mut Health,
@@ -474,8 +478,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Fills in the eligible leader replicas (ELR), which only partitions below min ISR have. If the
-    /// request fails, the ELRs stay empty, which can only make a node look less safe to stop.
+    /// Fills in the eligible leader replicas (ELR), which only partitions below min ISR have. If
+    /// the request fails, the ELRs stay empty, which can only make a node look less safe to stop.
     async fn add_elrs(&self, partitions: &mut [PartitionHealth]) {
         let short = partitions
             .iter()
@@ -493,8 +497,8 @@ impl Admin {
         }
     }
 
-    /// Returns `min.insync.replicas` of each topic whose configs the caller may read. Removes topics
-    /// from `metadata` if they turn out to have been deleted.
+    /// Returns `min.insync.replicas` of each topic whose configs the caller may read. Removes
+    /// topics from `metadata` if they turn out to have been deleted.
     async fn min_isrs(
         &self,
         metadata: &mut Metadata,
@@ -552,8 +556,8 @@ fn partition_health(
     }
 }
 
-/// Adds the state of the controller quorum and of each node to `health`. Returns the broker with the
-/// most recent metadata, or `None` if every broker's metadata is stale.
+/// Adds the state of the controller quorum and of each node to `health`. Returns the broker with
+/// the most recent metadata, or `None` if every broker's metadata is stale.
 fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Option<BrokerId> {
     let current = || probes.iter().filter(|(_, probe)| !probe.is_stale);
     let is_leader =
@@ -621,8 +625,9 @@ fn flags(response: &DescribeHealthResponse) -> BTreeMap<BrokerId, Vec<String>> {
     flags
 }
 
-/// Returns a notice if any partition's replication factor is below its topic's `min.insync.replicas`.
-/// Such a partition acknowledges writes with fewer replicas than the config suggests.
+/// Returns a notice if any partition's replication factor is below its topic's
+/// `min.insync.replicas`. Such a partition acknowledges writes with fewer replicas than the config
+/// suggests.
 fn capped_min_isr(
     partitions: &[PartitionHealth],
     configured: &BTreeMap<String, usize>,
@@ -650,8 +655,8 @@ fn degraded_dirs(response: &DescribeHealthResponse) -> BTreeMap<String, String> 
 
 impl QuorumDescription {
     /// Returns the status of each controller. A voter is up if the active controller has heard from
-    /// it within `silence_max`, and the voter's log reaches offset `committed`. Only timestamps from
-    /// the active controller's clock are compared, so clock skew does not matter.
+    /// it within `silence_max`, and the voter's log reaches offset `committed`. Only timestamps
+    /// from the active controller's clock are compared, so clock skew does not matter.
     pub fn statuses(
         &self,
         silence_max: Duration,
@@ -678,8 +683,8 @@ impl QuorumDescription {
             };
             (voter.id, status)
         });
-        // Use the endpoints to find non-voters, because a new controller has an endpoint even before
-        // it is listed as an observer.
+        // Use the endpoints to find non-voters, because a new controller has an endpoint even
+        // before it is listed as an observer.
         let joining = self.endpoints.keys().map(|id| (*id, NodeStatus::NotVoter));
         joining.chain(voters).collect()
     }

@@ -111,8 +111,8 @@ impl Admin {
         let fetching = self.send_to_leader(partition, request, |mut response| {
             let row = response.responses.pop()?.partitions.pop()?;
             match check(row.error_code).map(|()| FetchedBatches::new(row)) {
-                // Retry an empty response. It is temporary: the client is throttled, or a new leader's
-                // high watermark has not caught up yet.
+                // Retry an empty response. It is temporary: the client is throttled, or a new
+                // leader's high watermark has not caught up yet.
                 Ok(fetched) if fetched.bytes.is_empty() => None,
                 result => Some(result),
             }
@@ -149,11 +149,12 @@ impl Admin {
         ))
     }
 
-    /// Appends `(key, value)` records atomically with acks=all, but only if the log ends at `offset`.
-    /// Returns false if another writer's record was committed there. Only Ottla checks the condition.
+    /// Appends `(key, value)` records atomically with acks=all, but only if the log ends at
+    /// `offset`. Returns false if another writer's record was committed there. Only Ottla checks
+    /// the condition.
     ///
-    /// Every record gets the header `header_key`. `header_value` must be unique to this call, because
-    /// after a lost response it distinguishes this call's records from another writer's.
+    /// Every record gets the header `header_key`. `header_value` must be unique to this call,
+    /// because after a lost response it distinguishes this call's records from another writer's.
     ///
     /// # Errors
     /// The leader rejected the batch, or the call timed out and the outcome is unknown.
@@ -203,8 +204,8 @@ impl Admin {
             if appended.await? {
                 return Ok(true);
             }
-            // The log did not end at `offset`. The batch there may be from an earlier attempt of this
-            // call, so read it once it is committed. If it is truncated instead, append again.
+            // The log did not end at `offset`. The batch there may be from an earlier attempt of
+            // this call, so read it once it is committed. If it is truncated instead, append again.
             let (found, next) = self.read_log(partition, offset).await?;
             if next > offset {
                 let first = found.first().and_then(|record| record.headers.first());

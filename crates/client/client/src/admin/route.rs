@@ -169,7 +169,8 @@ impl Admin {
                 Ok(()) => {}
                 Err(RequestError::NotSentInTime) => return Err(AdminError::TimedOut(last)),
                 Err(error) if !error.is_retriable() => return Err(error.into()),
-                // Report the previous attempt's error, because the last attempt only hit the deadline.
+                // Report the previous attempt's error, because the last attempt only hit the
+                // deadline.
                 Err(error) if Instant::now() >= deadline => {
                     return Err(AdminError::TimedOut(last.or(Some(error.to_string()))));
                 }

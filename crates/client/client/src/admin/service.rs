@@ -29,8 +29,8 @@ use super::{
 };
 use crate::leaders::wire_name;
 
-/// Sends a request and checks the response's error code. `call!(admin, broker, request)` sends to one
-/// broker, and `call!(admin, any Always, request)` to any broker with that [`RetryPolicy`].
+/// Sends a request and checks the response's error code. `call!(admin, broker, request)` sends to
+/// one broker, and `call!(admin, any Always, request)` to any broker with that [`RetryPolicy`].
 macro_rules! call {
     ($admin:ident, any $retry:ident, $request:ident) => {
         call!($admin.send_to_any(
@@ -72,16 +72,16 @@ impl Admin {
     /// Permanently deletes a stray partition.
     ///
     /// # Errors
-    /// The broker rejected the request or did not respond. Without a response, the partition may have
-    /// been deleted.
+    /// The broker rejected the request or did not respond. Without a response, the partition may
+    /// have been deleted.
     pub async fn purge_stray(&self, stray: &StrayPartition) -> Result<(), AdminError> {
         let request = PurgeStraysRequest::default().with_ids(vec![stray.id]);
         call!(self, BrokerId(stray.broker), request).map(drop)
     }
 
-    /// Creates a topic if `is_new`, and otherwise grows it to `topic.partitions`. Each new partition
-    /// starts with the records of its stray in `strays`, which has at most one stray per partition.
-    /// The controller places the replicas.
+    /// Creates a topic if `is_new`, and otherwise grows it to `topic.partitions`. Each new
+    /// partition starts with the records of its stray in `strays`, which has at most one stray per
+    /// partition. The controller places the replicas.
     ///
     /// # Errors
     /// The cluster rejected the request, or no response arrived. The request is not sent again if a
@@ -166,10 +166,10 @@ impl Admin {
         call!(self, any IfNotSent, request).map(drop)
     }
 
-    /// Restores the topic `source` as the new topic `target`, from the newest complete restore point
-    /// at or before `time_ms` (Unix milliseconds). Returns the time of the restore point and the
-    /// groups' offsets, which the caller must commit. A partition has no leader until its records
-    /// are downloaded.
+    /// Restores the topic `source` as the new topic `target`, from the newest complete restore
+    /// point at or before `time_ms` (Unix milliseconds). Returns the time of the restore point and
+    /// the groups' offsets, which the caller must commit. A partition has no leader until its
+    /// records are downloaded.
     ///
     /// # Errors
     /// The cluster rejected the request, or no response arrived. The request is not sent again if a
@@ -240,8 +240,8 @@ pub enum BalancerScope<'a> {
     Topic(&'a str),
 }
 
-/// Calls to the balancer, which need `ottla.version` 2. A call that changes something returns once the
-/// controller has stored the change, before any replica has moved.
+/// Calls to the balancer, which need `ottla.version` 2. A call that changes something returns once
+/// the controller has stored the change, before any replica has moved.
 impl Admin {
     /// Returns the load of the brokers, and the partitions that move, would move or are blocked.
     ///
@@ -263,8 +263,8 @@ impl Admin {
     /// Lets load balancing start without waiting for `ottla.balancer.delay.ms`.
     ///
     /// # Errors
-    /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
-    /// have been made; the call is safe to repeat.
+    /// The cluster rejected the request, or no broker responded in time. After a timeout the change
+    /// may have been made; the call is safe to repeat.
     pub async fn start_balancer(&self) -> Result<(), AdminError> {
         let request = StartBalancerRequest::default().with_timeout_ms(self.timeout_ms());
         call!(self, any Always, request).map(drop)
@@ -283,8 +283,8 @@ impl Admin {
     /// would remain. Returns those topics and their new replication factor.
     ///
     /// # Errors
-    /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
-    /// have been made; the call is safe to repeat.
+    /// The cluster rejected the request, or no broker responded in time. After a timeout the change
+    /// may have been made; the call is safe to repeat.
     pub async fn force_decommission(
         &self,
         broker: BrokerId,
@@ -301,8 +301,8 @@ impl Admin {
     /// broker has given up every leadership that another replica can take.
     ///
     /// # Errors
-    /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
-    /// have been made; the call is safe to repeat.
+    /// The cluster rejected the request, or no broker responded in time. After a timeout the change
+    /// may have been made; the call is safe to repeat.
     pub async fn set_maintenance(&self, broker: BrokerId, on: bool) -> Result<(), AdminError> {
         let request = self.flag_request(broker, BrokerFlag::Maintenance, on);
         call!(self, any Always, request).map(drop)
@@ -320,8 +320,8 @@ impl Admin {
     /// replicas.
     ///
     /// # Errors
-    /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
-    /// have been made; the call is safe to repeat.
+    /// The cluster rejected the request, or no broker responded in time. After a timeout the change
+    /// may have been made; the call is safe to repeat.
     pub async fn alter_replication_factor(
         &self,
         topic: &str,
@@ -340,8 +340,8 @@ impl Admin {
     /// `topics` is empty.
     ///
     /// # Errors
-    /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
-    /// have been made; the call is safe to repeat.
+    /// The cluster rejected the request, or no broker responded in time. After a timeout the change
+    /// may have been made; the call is safe to repeat.
     pub async fn adopt_topics(&self, topics: &[String]) -> Result<(), AdminError> {
         let request = AdoptTopicsRequest::default()
             .with_timeout_ms(self.timeout_ms())

@@ -18,8 +18,8 @@ use crate::{
 
 impl Admin {
     /// Returns the titles and nodes of an application's subtopologies and global stores (KIP-1331).
-    /// The result is empty if no member has sent the topology's description, or if the caller may not
-    /// describe one of the topology's topics.
+    /// The result is empty if no member has sent the topology's description, or if the caller may
+    /// not describe one of the topology's topics.
     ///
     /// # Errors
     /// The request failed, or there is no such streams group.

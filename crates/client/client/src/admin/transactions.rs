@@ -147,7 +147,8 @@ impl Admin {
     }
 
     /// Writes an abort marker for `producer` to one partition, bypassing the coordinator. Use this
-    /// only for a hanging transaction: any other transaction could still commit on its other partitions.
+    /// only for a hanging transaction: any other transaction could still commit on its other
+    /// partitions.
     ///
     /// # Errors
     /// The request failed, or the partition has seen a later producer or coordinator epoch.

@@ -102,7 +102,8 @@ impl Cluster {
                     in_flight -= 1;
                     match received {
                         Some(Ok(response)) => return Ok(response),
-                        // Keep an authentication error, which helps the user more than later errors.
+                        // Keep an authentication error, which helps the user more than later
+                        // errors.
                         Some(Err(_)) if matches!(last_error, RequestError::Authentication { .. }) => {}
                         Some(Err(error)) => last_error = error,
                         None => return Err(RequestError::Closed),

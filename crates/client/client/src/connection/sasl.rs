@@ -1,7 +1,7 @@
 //! SASL login and re-authentication (KIP-368).
 //!
-//! The connection's writer task runs the SASL exchange itself, so no other request can be written in
-//! the middle of the exchange.
+//! The connection's writer task runs the SASL exchange itself, so no other request can be written
+//! in the middle of the exchange.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use super::{
 };
 use crate::error::{RequestError, check};
 
-/// The correlation id reserved for SASL requests. They are written ahead of queued requests, so their
-/// responses cannot be matched by order.
+/// The correlation id reserved for SASL requests. They are written ahead of queued requests, so
+/// their responses cannot be matched by order.
 pub(super) const CORRELATION_ID: i32 = i32::MAX;
 /// The version of SaslHandshake and SaslAuthenticate, which every broker since Kafka 2.2 serves.
 const VERSION: i16 = 1;

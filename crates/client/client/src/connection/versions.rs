@@ -58,8 +58,8 @@ pub(super) async fn query(
     identity: Option<&Identity>,
     deadline: Instant,
 ) -> Result<ServedVersions, RequestError> {
-    // Start with ApiVersions v4. Version 5 only adds ids that this client does not send, and brokers
-    // that lack v5 would need a second round trip.
+    // Start with ApiVersions v4. Version 5 only adds ids that this client does not send, and
+    // brokers that lack v5 would need a second round trip.
     let highest = 4;
     let mut version = highest;
     loop {

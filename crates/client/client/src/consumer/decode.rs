@@ -33,8 +33,8 @@ pub(crate) struct Corrupt {
 /// transactions as `(producer id, first offset)`.
 ///
 /// # Errors
-/// Fails if the first batch is corrupt. If a later batch is corrupt, returns the records before that
-/// batch, and the next fetch reports the error.
+/// Fails if the first batch is corrupt. If a later batch is corrupt, returns the records before
+/// that batch, and the next fetch reports the error.
 pub(crate) fn decode(
     partition: &TopicPartition,
     bytes: &Bytes,
@@ -109,8 +109,9 @@ pub(crate) fn visit_records(
     )
 }
 
-/// Calls `visit` for each batch that overlaps `offsets`, except control and aborted batches. Advances
-/// `position`, the next fetch offset and last leader epoch, past every batch that it has read.
+/// Calls `visit` for each batch that overlaps `offsets`, except control and aborted batches.
+/// Advances `position`, the next fetch offset and last leader epoch, past every batch that it has
+/// read.
 fn visit_batches(
     bytes: &[u8],
     offsets: Range<i64>,

@@ -92,7 +92,8 @@ pub(super) struct HeartbeatTask {
     pub(super) timing: HeartbeatConfig,
     pub(super) instance_id: Option<String>,
     pub(super) stop: CancellationToken,
-    /// Cancels the previous generation's heartbeat task, which keeps running until the new task starts.
+    /// Cancels the previous generation's heartbeat task, which keeps running until the new task
+    /// starts.
     pub(super) last: Option<CancellationToken>,
 }
 

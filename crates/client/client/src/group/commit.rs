@@ -109,8 +109,8 @@ pub(crate) async fn commit(
         }
         request
     };
-    // OffsetCommit has no top-level error: a group-level error is repeated on every partition. Extract
-    // that error, so that `Coordinator::call` can retry the request.
+    // OffsetCommit has no top-level error: a group-level error is repeated on every partition.
+    // Extract that error, so that `Coordinator::call` can retry the request.
     let error_of = |response: &OffsetCommitResponse| {
         let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         let mut codes = rows.map(|row| code(row.error_code));

@@ -46,7 +46,8 @@ impl Link {
     }
 }
 
-/// A test login from one node to another that got no answer, and so was neither accepted nor rejected.
+/// A test login from one node to another that got no answer, and so was neither accepted nor
+/// rejected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UncheckedLogin {
     /// Whether the login was to the broker listener or the controller listener of `to`.
@@ -59,7 +60,8 @@ pub struct UncheckedLogin {
     pub what: String,
 }
 
-/// Returns a subset of `nodes` that can all reach each other. `broken` are the links that are not up.
+/// Returns a subset of `nodes` that can all reach each other. `broken` are the links that are not
+/// up.
 ///
 /// Repeatedly drops the node with the most broken links until no broken link remains. This greedy
 /// search may miss the largest subset, which can only make a node look less safe to stop.

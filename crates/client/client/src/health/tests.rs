@@ -2,8 +2,8 @@
 
 use super::{NodeStatus::*, *};
 
-/// Returns a cluster of three broker-and-controller nodes, with one partition for each given ISR. All
-/// partitions have `min.insync.replicas=2`.
+/// Returns a cluster of three broker-and-controller nodes, with one partition for each given ISR.
+/// All partitions have `min.insync.replicas=2`.
 fn cluster(isrs: &[&[i32]]) -> Health {
     let nodes = BTreeMap::from([1, 2, 3].map(|id| (BrokerId(id), Up)));
     let partitions = isrs.iter().zip(0..).map(|(isr, index)| PartitionHealth {

@@ -32,8 +32,9 @@ pub(super) struct Transaction {
     pub(super) failure: OnceLock<DeliveryError>,
 }
 
-/// A batch's position in its partition's send order. The first field counts batches as they are first
-/// sent. If the batch was split, the second field is the index of its first record in the original.
+/// A batch's position in its partition's send order. The first field counts batches as they are
+/// first sent. If the batch was split, the second field is the index of its first record in the
+/// original.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Order(pub(super) u64, pub(super) usize);
 

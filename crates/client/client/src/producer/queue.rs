@@ -227,8 +227,8 @@ impl Queue {
                 base_offset,
                 log_append_time,
             } => {
-                // Only an acknowledgement in the current producer epoch proves that the broker knows
-                // this epoch, which allows more than one batch in flight.
+                // Only an acknowledgement in the current producer epoch proves that the broker
+                // knows this epoch, which allows more than one batch in flight.
                 let is_current = batch
                     .stamp
                     .is_none_or(|(identity, _)| Some(identity) == self.identity);

@@ -19,9 +19,10 @@ use tokio::time::Instant;
 
 const FOLLOWER: usize = 1;
 
-/// Returns a handler for a follower that never responds to fetches. The leader unfences the follower
-/// and names it as the preferred read replica, until the follower has received a fetch and is fenced
-/// again. `fetches` records the number of Metadata requests at each fetch from the follower.
+/// Returns a handler for a follower that never responds to fetches. The leader unfences the
+/// follower and names it as the preferred read replica, until the follower has received a fetch and
+/// is fenced again. `fetches` records the number of Metadata requests at each fetch from the
+/// follower.
 fn redirecting_leader(fetches: Arc<Mutex<Vec<usize>>>) -> Handler {
     Box::new(move |model, broker, header, body| {
         let request: FetchRequest = decode_request(header.version, body).unwrap();

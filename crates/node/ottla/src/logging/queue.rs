@@ -1,5 +1,5 @@
-//! Writes a server's log lines on a dedicated thread. An unread pipe or a hung disk then blocks only
-//! that thread, and the node keeps serving (guarantee `majority-stays-writable`).
+//! Writes a server's log lines on a dedicated thread. An unread pipe or a hung disk then blocks
+//! only that thread, and the node keeps serving (guarantee `majority-stays-writable`).
 //!
 //! # Invariants
 //! * While the output works, a caller waits until its line is written. So a client cannot flood the

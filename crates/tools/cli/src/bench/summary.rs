@@ -14,8 +14,8 @@ use crate::{
     output::{Columns, print_json},
 };
 
-/// Fraction of the records scheduled by `--rate` that may remain unsent without a warning. It is not
-/// zero, because the run always ends before the last few scheduled records are sent.
+/// Fraction of the records scheduled by `--rate` that may remain unsent without a warning. It is
+/// not zero, because the run always ends before the last few scheduled records are sent.
 const MISSED_MAX: f64 = 0.01;
 
 #[derive(Serialize)]

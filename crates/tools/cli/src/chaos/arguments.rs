@@ -82,13 +82,15 @@ const FEED_MIB_MAX: u64 = 64;
 pub struct ChaosArguments {
     /// Time to inject faults
     ///
-    /// Time spent waiting for late output of the application does not count. With 60s or more, the run continues until each of the default application faults has been tried.
+    /// Time spent waiting for late output of the application does not count. With 60s or more, the
+    /// run continues until each of the default application faults has been tried.
     #[arg(long, short = 'd', value_name = "DURATION", default_value = "60s", value_parser = bounded_duration)]
     duration: Duration,
     /// Seed of the random fault schedule, to repeat an earlier run (default: random)
     #[arg(long, value_name = "N", help_heading = "Faults")]
     pub(super) seed: Option<u64>,
-    /// Comma-separated faults to choose from (default: the faults that affect a whole node, and the common application faults)
+    /// Comma-separated faults to choose from (default: the faults that affect a whole node, and the
+    /// common application faults)
     #[arg(
         long,
         value_name = "FAULT[:TARGET]",
@@ -130,7 +132,8 @@ pub struct ChaosArguments {
     rig: Option<PathBuf>,
     /// Create this topic first
     ///
-    /// The topic gets 3 partitions by default. A topic that already exists is left unchanged. Repeatable.
+    /// The topic gets 3 partitions by default. A topic that already exists is left unchanged.
+    /// Repeatable.
     #[arg(long, value_name = "NAME[:PARTITIONS]", value_parser = parse_topic)]
     topic: Vec<NewTopic>,
     /// After the faults, wait for the command to exit instead of stopping it with SIGTERM
@@ -151,7 +154,8 @@ pub struct ChaosArguments {
     instances: u8,
     /// Supply this topic with records
     ///
-    /// The records are generated sample orders, or the lines of FILE, each VALUE or KEY<tab>VALUE. Repeatable.
+    /// The records are generated sample orders, or the lines of FILE, each VALUE or KEY<tab>VALUE.
+    /// Repeatable.
     #[arg(long, value_name = "TOPIC[=FILE]", requires = "clients")]
     feed: Vec<String>,
     /// Records per second of each feed (default: 50, or a file's lines spread over the run)
@@ -160,7 +164,8 @@ pub struct ChaosArguments {
     /// How the application connects: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
     #[arg(long, value_name = "PROTOCOL", requires = "clients", conflicts_with_all = ["compose", "rig"], help_heading = "Application")]
     security_protocol: Option<SecurityProtocol>,
-    /// Encode --feed and decode --expect with the new nodes' schema registry, or the one at this URL
+    /// Encode --feed and decode --expect with the new nodes' schema registry, or the one at this
+    /// URL
     #[arg(
         long,
         value_name = "URL",
@@ -169,17 +174,22 @@ pub struct ChaosArguments {
         help_heading = "Application"
     )]
     schema_registry: Option<Option<String>>,
-    /// Let your own tests drive the run: print the addresses as one line of JSON, then accept faults and return the verdict over HTTP
+    /// Let your own tests drive the run: print the addresses as one line of JSON, then accept
+    /// faults and return the verdict over HTTP
     #[arg(long, conflicts_with_all = ["duration", "seed", "seeds", "faults", "hold", "scenario", "output"], help_heading = "Application")]
     pub(super) serve: bool,
     /// Follow each input to its output
     ///
-    /// Each record of topic IN must lead to a record in topic OUT, and the records of each key must stay in order. GUARANTEE is at-least-once or exactly-once. ID says what matches an output to its input: value (default), key, header=NAME or json=FIELD. OUT can be several topics, as in A+B. Repeatable.
+    /// Each record of topic IN must lead to a record in topic OUT, and the records of each key must
+    /// stay in order. GUARANTEE is at-least-once or exactly-once. ID says what matches an output to
+    /// its input: value (default), key, header=NAME or json=FIELD. OUT can be several topics, as in
+    /// A+B. Repeatable.
     #[arg(long, value_name = "IN:OUT:GUARANTEE[:ID]", requires = "clients")]
     expect: Vec<Expectation>,
     /// Find the fewest faults that fail
     ///
-    /// After a failure, reruns the application with fewer and fewer faults, for 10m or the given time. Each rerun repeats the application's side effects: see --reset.
+    /// After a failure, reruns the application with fewer and fewer faults, for 10m or the given
+    /// time. Each rerun repeats the application's side effects: see --reset.
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, default_missing_value = "10m", value_parser = bounded_duration, requires = "started")]
     pub(super) shrink: Option<Duration>,
     /// Run this shell command before each run, for example to empty a database
@@ -204,7 +214,9 @@ pub struct ChaosArguments {
     baseline: bool,
     /// Judge the result with a shell command
     ///
-    /// The command runs at the end, with the same environment variables as the application, and must exit with 0. If it prints the id of a record from --feed, the report shows what happened to that record.
+    /// The command runs at the end, with the same environment variables as the application, and
+    /// must exit with 0. If it prints the id of a record from --feed, the report shows what
+    /// happened to that record.
     #[arg(long, value_name = "COMMAND", requires = "clients")]
     check: Option<String>,
     /// Comma-separated kinds of findings that only warn
@@ -226,7 +238,8 @@ pub struct ChaosArguments {
     /// How long the application may make no progress after the cluster has recovered
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = bounded_duration, requires = "clients", help_heading = "Verdict")]
     drain_timeout: Duration,
-    /// Run this many seeds, counting from --seed or 1. Writes an HTML report for each seed, and one JUnit XML file
+    /// Run this many seeds, counting from --seed or 1. Writes an HTML report for each seed, and one
+    /// JUnit XML file
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000), conflicts_with = "scenario", help_heading = "Faults")]
     pub(super) seeds: Option<u64>,
     /// Write the HTML report to this file; --shrink writes its scenario file to the same directory

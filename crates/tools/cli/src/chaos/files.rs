@@ -68,8 +68,8 @@ pub(super) fn save(what: &str, path: &Path, content: Result<String, ChaosError>)
     }
 }
 
-/// Returns the command line `words` with `--shrink` added, and with its seed options replaced by the
-/// `seed` that failed.
+/// Returns the command line `words` with `--shrink` added, and with its seed options replaced by
+/// the `seed` that failed.
 fn shrink_command(mut words: impl Iterator<Item = String>, seed: Option<u64>) -> String {
     let mut options = Vec::new();
     let mut application = Vec::new();

@@ -75,7 +75,8 @@ impl Server {
         ))
     }
 
-    /// Serves requests until `run` has ended and the pending `/verdict` requests have been answered.
+    /// Serves requests until `run` has ended and the pending `/verdict` requests have been
+    /// answered.
     pub(super) async fn serve<E>(
         &self,
         run: impl Future<Output = Result<ottla_chaos::Outcome, E>>,

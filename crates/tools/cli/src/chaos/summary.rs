@@ -8,8 +8,8 @@ const CLIENTS_MAX: usize = 8;
 /// Maximum number of lines to quote from the output of the application or of `--check`.
 const QUOTED_LINES_MAX: usize = 5;
 
-/// Formats the summary of a run. `next_steps` are lines that say where the report files are and what
-/// to run next.
+/// Formats the summary of a run. `next_steps` are lines that say where the report files are and
+/// what to run next.
 pub(super) fn text(outcome: &Outcome, next_steps: &[String]) -> String {
     let mut paragraphs = vec![
         clients(outcome),
@@ -64,8 +64,8 @@ fn properties(outcome: &Outcome) -> Vec<String> {
     lines
 }
 
-/// Returns the run's notes, and all findings except the main finding. Findings of severity `Note` are
-/// included only if the run failed.
+/// Returns the run's notes, and all findings except the main finding. Findings of severity `Note`
+/// are included only if the run failed.
 fn remarks(outcome: &Outcome) -> Vec<String> {
     let mut lines = outcome.notes.clone();
     let has_failed = outcome.main_finding().is_some();

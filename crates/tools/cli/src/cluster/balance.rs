@@ -116,7 +116,8 @@ fn check_no_maintenance(status: &BalancerStatus) -> Outcome {
 }
 
 async fn enable(session: &Session, is_enabled: bool) -> Outcome {
-    // Check first that the cluster has a balancer. Apache Kafka would accept the unknown config key.
+    // Check first that the cluster has a balancer. Apache Kafka would accept the unknown config
+    // key.
     session
         .admin
         .describe_balancer(BalancerScope::Cluster)

@@ -150,8 +150,8 @@ async fn check(
 }
 
 /// Waits until every broker in the metadata responds, because an unresponsive broker would cost one
-/// timeout for each of its replicas. Fails at `deadline`: without a controller quorum, a dead broker
-/// is never removed from the metadata.
+/// timeout for each of its replicas. Fails at `deadline`: without a controller quorum, a dead
+/// broker is never removed from the metadata.
 async fn await_brokers(session: &Session, deadline: Instant) -> Outcome {
     loop {
         let brokers = session.admin.broker_ids().await?;

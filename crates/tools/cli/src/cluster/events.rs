@@ -28,10 +28,11 @@ const READ_MIN: usize = 1_000;
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 /// An ordinary poll of `--follow` asks for events from this long before the newest known event.
 const FOLLOW_WINDOW_MS: i64 = 120_000;
-/// One in this many polls of `--follow` reads the whole event history instead of only recent events.
+/// One in this many polls of `--follow` reads the whole event history instead of only recent
+/// events.
 const FULL_READ_POLLS: u32 = 10;
-/// Maximum number of event ids that `--follow` remembers. It is far more than a broker stores, so an
-/// event that a broker still returns is not printed twice.
+/// Maximum number of event ids that `--follow` remembers. It is far more than a broker stores, so
+/// an event that a broker still returns is not printed twice.
 const SEEN_MAX: usize = 200_000;
 
 #[derive(Debug, Args)]
@@ -60,7 +61,8 @@ pub(super) struct EventsArguments {
     /// Show only events about this group
     #[arg(long)]
     group: Option<String>,
-    /// Show at most this many events; the oldest events of the most frequent kinds are left out first
+    /// Show at most this many events; the oldest events of the most frequent kinds are left out
+    /// first
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 100)]
     limit: usize,
     /// Keep printing new events; with -o json, one object per line

@@ -27,7 +27,8 @@ pub(crate) struct MoveArguments {
     /// Broker that has the replicas
     #[arg(long, value_name = "ID", value_parser = parse_broker)]
     broker: BrokerId,
-    /// Target log directory, as `ottla cluster log-dirs` shows it; naming the replica's current directory cancels a move
+    /// Target log directory, as `ottla cluster log-dirs` shows it; naming the replica's current
+    /// directory cancels a move
     #[arg(long, value_name = "PATH")]
     to: String,
     /// Wait until the moves are complete

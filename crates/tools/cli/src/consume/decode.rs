@@ -80,8 +80,8 @@ impl Decoder {
         Ok((record, decoded))
     }
 
-    /// Decodes a key or value to JSON. Returns `None` if `data` has no schema id, or, after printing
-    /// a warning, if it cannot be decoded.
+    /// Decodes a key or value to JSON. Returns `None` if `data` has no schema id, or, after
+    /// printing a warning, if it cannot be decoded.
     async fn field(
         &mut self,
         record: &ConsumerRecord,

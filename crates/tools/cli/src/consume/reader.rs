@@ -13,8 +13,8 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A consumer that commits only printed records. In a loop, the caller calls [`Reader::poll`], prints
-/// the records, and then calls [`Reader::mark_printed`] and [`Reader::finish_poll`].
+/// A consumer that commits only printed records. In a loop, the caller calls [`Reader::poll`],
+/// prints the records, and then calls [`Reader::mark_printed`] and [`Reader::finish_poll`].
 pub(crate) struct Reader {
     pub(crate) consumer: Consumer,
     printed: Printed,

@@ -59,8 +59,8 @@ pub(super) async fn plan(session: &Session, arguments: &ConsumeArguments) -> Out
     };
     let begin = match &arguments.group {
         Some(group) => {
-            // Check that the group coordinator is reachable. The consumer itself would retry forever
-            // without printing an error.
+            // Check that the group coordinator is reachable. The consumer itself would retry
+            // forever without printing an error.
             let reached = session.admin.group_offsets(group, Some(&partitions)).await;
             reached.map_err(|error| Failure::from(error).context(format!("group {group}")))?;
             BTreeMap::new()

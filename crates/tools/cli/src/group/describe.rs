@@ -241,7 +241,8 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
             let end = ends.get(partition).copied();
             let lag = end.and_then(|end| match offset {
                 Some(offset) => Some(end.saturating_sub(offset.offset).max(0)),
-                // Without a committed offset, the lag is known only for an empty partition: it is 0.
+                // Without a committed offset, the lag is known only for an empty partition: it is
+                // 0.
                 None => (*starts.get(partition)? >= end).then_some(0),
             });
             Row {
@@ -291,8 +292,8 @@ fn readers(group: &GroupDescription) -> BTreeMap<&TopicPartition, &GroupMember> 
     readers
 }
 
-/// Returns the `partitions` that have a leader. With `whole_topics`, first extends `partitions` with
-/// all other partitions of their topics.
+/// Returns the `partitions` that have a leader. With `whole_topics`, first extends `partitions`
+/// with all other partitions of their topics.
 pub(crate) async fn resolve(
     session: &Session,
     partitions: &mut BTreeSet<TopicPartition>,

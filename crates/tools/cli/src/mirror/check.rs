@@ -33,8 +33,8 @@ pub(super) struct CheckArguments {
     selection: Selection,
 }
 
-/// A function that inspects a source cluster without changing it. Its error is printed, so the error
-/// must not contain credentials.
+/// A function that inspects a source cluster without changing it. Its error is printed, so the
+/// error must not contain credentials.
 pub type SurveySource =
     fn(MirrorSource) -> LocalBoxFuture<'static, Result<SourceReport, Box<dyn std::error::Error>>>;
 

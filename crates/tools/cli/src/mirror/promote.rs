@@ -30,7 +30,8 @@ Examples:
 pub(super) struct PromoteArguments {
     /// Name of the mirror
     name: String,
-    /// Promote without the source: truncate the copy to the last consistent cut (offsets at which no transaction is half copied), and lose later records
+    /// Promote without the source: truncate the copy to the last consistent cut (offsets at which
+    /// no transaction is half copied), and lose later records
     #[arg(long)]
     force: bool,
     /// Keep all copied records instead of truncating, even if that leaves partial transactions

@@ -27,12 +27,12 @@ pub(super) struct SourceArguments {
     /// Comma-separated `HOST:PORT` list of the source's bootstrap brokers
     #[arg(long, value_name = "BROKERS")]
     source: Option<String>,
-    /// Kafka client properties file for the source. Files that it names, such as key stores, are read
-    /// on the brokers and must be in ottla.request.allowed.directories
+    /// Kafka client properties file for the source. Files that it names, such as key stores, are
+    /// read on the brokers and must be in ottla.request.allowed.directories
     #[arg(long, value_name = "FILE")]
     source_config: Option<PathBuf>,
-    /// Controller listeners of a Kafka source, needed to copy SCRAM users with --all-access. For these
-    /// connections, a key `controller.KEY` in --source-config overrides `KEY`
+    /// Controller listeners of a Kafka source, needed to copy SCRAM users with --all-access. For
+    /// these connections, a key `controller.KEY` in --source-config overrides `KEY`
     #[arg(long, value_name = "CONTROLLERS")]
     source_controllers: Option<String>,
 }

@@ -36,7 +36,8 @@ pub(super) const METADATA_DELAY: Duration = Duration::from_secs(3);
 pub(super) struct StatusArguments {
     /// Show only this mirror, with its topics
     name: Option<String>,
-    /// Wait until the source's current records have been copied, for at most this long (default: 1h)
+    /// Wait until the source's current records have been copied, for at most this long (default:
+    /// 1h)
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "1h", value_parser = parse_duration)]
     wait: Option<Duration>,
 }
@@ -78,8 +79,8 @@ fn missing(name: Option<&str>) -> Failure {
     }
 }
 
-/// Polls until the mirrors have caught up or `limit` has passed. Returns their last descriptions, and
-/// whether the wait timed out.
+/// Polls until the mirrors have caught up or `limit` has passed. Returns their last descriptions,
+/// and whether the wait timed out.
 async fn wait(
     session: &Session,
     name: Option<&str>,
@@ -111,8 +112,8 @@ async fn wait(
     }
 }
 
-/// Returns why `mirror` has not yet copied everything that the source had `waited` ago, or `None` if
-/// it has.
+/// Returns why `mirror` has not yet copied everything that the source had `waited` ago, or `None`
+/// if it has.
 fn obstacle(mirror: &DescribedMirror, waited: Duration) -> Option<String> {
     let is_recent =
         known(mirror.lag_ms).is_some_and(|lag_ms| Duration::from_millis(lag_ms) < waited);
@@ -120,7 +121,8 @@ fn obstacle(mirror: &DescribedMirror, waited: Duration) -> Option<String> {
         (Some(problem), _) => problem.as_str(),
         (None, Err(_)) => "its state is unknown to this version of Ottla",
         (None, Ok(MirrorStage::Promoted)) => return None,
-        // The records may have caught up while the groups' committed offsets are still being copied.
+        // The records may have caught up while the groups' committed offsets are still being
+        // copied.
         (None, Ok(MirrorStage::Copying)) if mirror.waiting_for.is_some() => {
             return Some(format!(
                 "waiting: mirror {} needs {}",

@@ -165,8 +165,8 @@ fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     T::deserialize(deserializer).map(Some)
 }
 
-/// Parses the `key` or `value` of a JSON input line. If the field has a schema, returns its raw JSON
-/// text instead, so that the encoder sees the quotes and every digit of a number.
+/// Parses the `key` or `value` of a JSON input line. If the field has a schema, returns its raw
+/// JSON text instead, so that the encoder sees the quotes and every digit of a number.
 fn field_value(json: &RawValue, has_schema: bool) -> Result<Value, String> {
     match json.get() {
         text if has_schema && text != "null" => Ok(text.into()),

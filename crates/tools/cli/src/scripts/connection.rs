@@ -72,8 +72,8 @@ impl Settings {
         };
         let properties = read_properties(path.map(PathBuf::from).as_ref(), &lines);
         let properties = properties.map_err(|error| invalid(&error))?;
-        // Only warn about unsupported keys in the file, because producers, consumers and admin tools
-        // often share one properties file.
+        // Only warn about unsupported keys in the file, because producers, consumers and admin
+        // tools often share one properties file.
         let unused = Vec::from_iter(
             properties
                 .iter()

@@ -180,8 +180,8 @@ struct Console {
     reader: Reader,
     formatter: Formatter,
     matcher: Option<Matcher>,
-    /// The positions to resume from when a rebalance assigns a partition again. `None` if offsets are
-    /// committed, because the consumer then resumes from the committed offsets.
+    /// The positions to resume from when a rebalance assigns a partition again. `None` if offsets
+    /// are committed, because the consumer then resumes from the committed offsets.
     resume: Option<BTreeMap<TopicPartition, CommittedOffset>>,
     processed: u64,
     limit: u64,

@@ -80,8 +80,8 @@ impl From<AdminError> for Exception {
     }
 }
 
-/// Returns the name of the Java client's exception class for `code`, and the message that Java prints
-/// if the broker sent no message.
+/// Returns the name of the Java client's exception class for `code`, and the message that Java
+/// prints if the broker sent no message.
 fn describe(code: ErrorCode) -> (String, &'static str) {
     let name = format!("{code:?}");
     let class = match code {

@@ -1,8 +1,8 @@
 //! Parses a command line as Kafka's tools do, from a table of options that is also the help.
 //!
 //! Each line of a table is `NAMES [VALUE] | HELP`. The names are separated by commas, and the code
-//! uses the first. `<VALUE>` is required, `<VALUE>...` may be repeated, and `[VALUE]` is optional. An
-//! option whose help starts with `Not supported` is refused with that text.
+//! uses the first. `<VALUE>` is required, `<VALUE>...` may be repeated, and `[VALUE]` is optional.
+//! An option whose help starts with `Not supported` is refused with that text.
 //!
 //! An option has one or two dashes, may be shortened to any unambiguous prefix, and takes its value
 //! after `=` or from the next word. Of Kafka's tools, only those with commands accept a prefix.
@@ -115,7 +115,8 @@ impl Options {
         Ok(options)
     }
 
-    /// Returns the positional arguments: the words that are neither an option nor an option's value.
+    /// Returns the positional arguments: the words that are neither an option nor an option's
+    /// value.
     pub(super) fn words(&self) -> &[String] {
         &self.words
     }

@@ -21,7 +21,8 @@ pub(super) struct Script {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Syntax {
-    /// The script takes only options. As in Kafka, its help goes to standard error and exits with 1.
+    /// The script takes only options. As in Kafka, its help goes to standard error and exits with
+    /// 1.
     Options,
     /// The script takes one subcommand and options, as in `kafka-storage format --config FILE`.
     Commands,
@@ -33,8 +34,8 @@ pub(super) enum Main {
     Storage(fn(&Options, RunStorage) -> Result),
 }
 
-/// A function that runs a [`StorageCommand`]. The binary supplies the function, because it needs the
-/// server's crates.
+/// A function that runs a [`StorageCommand`]. The binary supplies the function, because it needs
+/// the server's crates.
 pub type RunStorage = fn(StorageCommand) -> Result<StorageReport, Box<dyn std::error::Error>>;
 
 /// A command of `kafka-storage` for the node whose properties file is `config`.

@@ -116,8 +116,8 @@ fn check(options: &Options) -> Result<&'static str> {
     Ok(action)
 }
 
-/// Returns the topics that `--topic` or `--topic-id` selects, or else all topics. Fails if the option
-/// matches no topic, except with `--list` or `--if-exists`.
+/// Returns the topics that `--topic` or `--topic-id` selects, or else all topics. Fails if the
+/// option matches no topic, except with `--list` or `--if-exists`.
 async fn select(options: &Options, session: &Session) -> Result<BTreeMap<Arc<str>, Topic>> {
     let mut topics = session.admin.describe_topics(None).await?.topics;
     topics.retain(|_, topic| !(topic.is_internal && options.has("exclude-internal")));

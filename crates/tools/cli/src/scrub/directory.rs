@@ -35,7 +35,8 @@ struct Segment {
 
 #[derive(Default, Serialize)]
 struct Report {
-    /// Whether any partition directory was found. A partition that was never written has no segment.
+    /// Whether any partition directory was found. A partition that was never written has no
+    /// segment.
     #[serde(skip)]
     has_partitions: bool,
     segments: usize,

@@ -137,8 +137,8 @@ fn has_records(stray: &StrayPartition) -> bool {
     stray.log_start_offset < stray.log_end_offset
 }
 
-/// Selects the best copy of each stray partition: a whole log before a truncated end, then the latest
-/// leader epoch, then the highest log end offset.
+/// Selects the best copy of each stray partition: a whole log before a truncated end, then the
+/// latest leader epoch, then the highest log end offset.
 fn choose(mut strays: Vec<StrayPartition>) -> Outcome<Vec<StrayPartition>> {
     strays.retain(|stray| {
         has_records(stray)

@@ -38,7 +38,8 @@ pub(crate) enum ReassignCommand {
     /// List the reassignments in progress
     #[command(after_help = EXAMPLES)]
     List,
-    /// Print a JSON plan that balances topics over brokers and racks (Ottla balances automatically, unless partitions were assigned by hand)
+    /// Print a JSON plan that balances topics over brokers and racks (Ottla balances automatically,
+    /// unless partitions were assigned by hand)
     #[command(after_help = EXAMPLES)]
     Plan(PlanArguments),
     /// Start reassignments

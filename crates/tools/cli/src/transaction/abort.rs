@@ -28,7 +28,8 @@ pub(crate) struct AbortArguments {
     /// First offset of the hanging transaction
     #[arg(long, value_name = "OFFSET", requires = "partition")]
     start_offset: Option<i64>,
-    /// Abort even if the transaction is not hanging; the transaction may then still commit on its other partitions
+    /// Abort even if the transaction is not hanging; the transaction may then still commit on its
+    /// other partitions
     #[arg(long, requires = "partition")]
     force: bool,
     #[command(flatten)]
@@ -41,7 +42,8 @@ pub(crate) async fn run(session: &Session, arguments: &AbortArguments) -> Outcom
         .ask("abort the transaction, and discard its uncommitted records")?;
     let mut report = Report::new(session.format);
     if let Some(id) = &arguments.id {
-        // Do not report the transaction as aborted: the producer may commit just before it is fenced.
+        // Do not report the transaction as aborted: the producer may commit just before it is
+        // fenced.
         let done = "fenced; its uncommitted records are aborted";
         report.add(id, done, fence(session, id).await);
     }

@@ -6,8 +6,8 @@ use ottla_wire::messages::{DescribeHealthResponse, describe_health_response::Mea
 use crate::health::{Degradation, Health, Link, LinkKind, NodeStatus, UncheckedLogin};
 use crate::metadata::TopicPartition;
 
-/// Adds what `broker` reports about itself to `health`: degradations, failing replicas, failing logins
-/// to other nodes, and truncated records that may have been acknowledged.
+/// Adds what `broker` reports about itself to `health`: degradations, failing replicas, failing
+/// logins to other nodes, and truncated records that may have been acknowledged.
 pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealthResponse) {
     for row in &own.degradations {
         let evidence = row.evidence.to_string();
@@ -70,8 +70,8 @@ pub(super) fn link(row: &MeasuredLink) -> Link {
     }
 }
 
-/// Marks a broker as not registered if `health` lacks it although its node is a voter with the broker
-/// role.
+/// Marks a broker as not registered if `health` lacks it although its node is a voter with the
+/// broker role.
 pub(super) fn add_unregistered(health: &mut Health, own: &DescribeHealthResponse) {
     for id in own.combined_voters.iter().copied().map(BrokerId) {
         health

@@ -132,7 +132,8 @@ impl Plan<'_> {
             let by_another = claimed
                 .get(partition)
                 .is_some_and(|by| by.iter().any(|other| *other != slot));
-            // The owner keeps its partition even if a member of an older generation also reports it.
+            // The owner keeps its partition even if a member of an older generation also reports
+            // it.
             owners.get(partition) == Some(&slot) || !by_another
         };
         let members = self.members.iter().zip(self.loads).enumerate();

@@ -15,8 +15,8 @@ use crate::{
     session::Session,
 };
 
-/// Fails unless every error is GROUP_ID_NOT_FOUND. Kafka's tool exits with 0 for a group that does not
-/// exist, and users' clean-up scripts rely on that exit code.
+/// Fails unless every error is GROUP_ID_NOT_FOUND. Kafka's tool exits with 0 for a group that does
+/// not exist, and users' clean-up scripts rely on that exit code.
 fn outcome<'a>(mut errors: impl Iterator<Item = &'a AdminError>) -> Result {
     let is_not_found = |error: &AdminError| match error {
         AdminError::Rejected(error) => error.code == ErrorCode::GroupIdNotFound,

@@ -169,7 +169,8 @@ async fn plan(
     target: &Target,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
     let (current, reset) = match target {
-        // Treat the file's offsets as the current offsets, which `Current` clamps to the log's range.
+        // Treat the file's offsets as the current offsets, which `Current` clamps to the log's
+        // range.
         Target::File(plans) => (
             plans.get(group).cloned().unwrap_or_default(),
             ResetTarget::Current,
@@ -244,7 +245,8 @@ fn unquoted(cell: &str) -> String {
     inner.map_or(cell.to_owned(), |inner| inner.replace("\"\"", "\""))
 }
 
-/// Reads lines of `GROUP,TOPIC,PARTITION,OFFSET`. For a single `--group`, the first field is optional.
+/// Reads lines of `GROUP,TOPIC,PARTITION,OFFSET`. For a single `--group`, the first field is
+/// optional.
 fn read_plans(path: &str, groups: &[&str]) -> Result<BTreeMap<String, Offsets>> {
     let mut plans = BTreeMap::<String, Offsets>::new();
     for line in read_file(path)?
@@ -256,8 +258,8 @@ fn read_plans(path: &str, groups: &[&str]) -> Result<BTreeMap<String, Offsets>> 
                 "{path}: '{line}' is not [GROUP,]TOPIC,PARTITION,OFFSET"
             ))
         };
-        // Refuse unbalanced quotes. Otherwise a quoted group name with a line break could be misread
-        // as lines that reset other groups.
+        // Refuse unbalanced quotes. Otherwise a quoted group name with a line break could be
+        // misread as lines that reset other groups.
         if line.matches('"').count() % 2 == 1 {
             return Err(invalid());
         }

@@ -38,7 +38,8 @@ pub(super) async fn run(
 ) -> Result {
     let is_report = REPORTS.iter().any(|name| options.has(name));
     if is_report {
-        // Users read empty output as "no unhealthy partitions", so fail if the metadata may be stale.
+        // Users read empty output as "no unhealthy partitions", so fail if the metadata may be
+        // stale.
         session.require_current().await?;
     }
     let (states, has_elr) = describe_partitions(session, topics).await?;
