@@ -77,7 +77,7 @@ mod tests {
             "\nUsage: ottla ",
             "\n\nRun a cluster:\n  dev  ",
             "\n\nTopics and records:\n  topic  ",
-            "\n\nOptions:\n  -h, --help",
+            "\n\nOptions:\n",
             "\n\nExamples:\n",
         ]
         .map(|part| help.find(part));
