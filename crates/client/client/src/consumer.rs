@@ -35,7 +35,7 @@ use tokio::{
 };
 
 pub use assignor::Assignor;
-pub(crate) use protocol::decode_assignment;
+pub use protocol::decode_assignment;
 
 pub use config::{ConsumerConfig, OffsetReset};
 pub use record::{ConsumerError, ConsumerRecord, Polled, RebalanceEvent};
@@ -217,7 +217,8 @@ impl Consumer {
             // committed.
             self.auto_commit(Instant::now());
             self.start_requests();
-            // Return errors before records, or busy partitions would hide a failing one forever.
+            // Return errors before records, or busy partitions would hide a failing partition
+            // forever.
             if let Some(error) = self.errors.pop() {
                 return Err(error);
             }

@@ -54,8 +54,8 @@ pub struct FetchPartitionResponse<F> {
     pub current_leader: Option<CurrentLeader>,
     /// Aborted transactions (producer id, first offset); `None` for read_uncommitted.
     pub aborted_transactions: Option<Vec<(i64, i64)>>,
-    /// The broker that the consumer should fetch from next, or -1 for this one (version 11+,
-    /// KIP-392).
+    /// The broker that the consumer should fetch from next, or -1 to stay with the responding
+    /// broker (version 11+, KIP-392).
     pub preferred_read_replica: i32,
     pub records: Records<F>,
 }
@@ -87,8 +87,8 @@ pub struct NodeEndpoint {
     pub rack: Option<StrBytes>,
 }
 
-/// The record batches of one partition in a response: none, bytes in memory, or a range of a segment
-/// file. `F` is the caller's handle to such a range, and `bytes` is its length.
+/// The record batches of one partition in a response: none, bytes in memory, or a range of a
+/// segment file. `F` is the caller's handle to such a range, and `bytes` is its length.
 #[derive(Debug)]
 pub enum Records<F> {
     Empty,

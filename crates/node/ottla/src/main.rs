@@ -4,6 +4,7 @@
 mod arguments;
 mod backup;
 mod commands;
+mod help;
 mod loggers;
 mod logging;
 mod mirror;
@@ -16,8 +17,8 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 
 use crate::arguments::Arguments;
 
-/// Largest allocation that glibc should serve from its heap. This covers record buffers; larger
-/// ones benefit from `mmap`, which grows them without copying.
+/// Largest allocation that glibc should serve from its heap. This covers record buffers. Larger
+/// allocations benefit from `mmap`, which grows them without copying.
 const KEPT_BLOCK_BYTES: usize = 4 << 20;
 
 fn main() -> ExitCode {
@@ -25,7 +26,7 @@ fn main() -> ExitCode {
     if let Some(code) = ottla_cli::run_script(storage::run) {
         return code;
     }
-    let matches = Arguments::command().get_matches();
+    let matches = help::with_grouped_commands(Arguments::command()).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     commands::run(arguments, &matches)
 }

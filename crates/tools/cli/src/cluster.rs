@@ -60,7 +60,7 @@ enum ClusterCommand {
     /// List the connected clients, their software and their risky settings (Ottla only)
     #[command(after_help = "Examples:\n  ottla cluster clients")]
     Clients,
-    /// Show, start or pause the moves that repair and level the cluster (Ottla only)
+    /// Show, start or pause the replica moves that repair and balance the cluster (Ottla only)
     Balance(balance::BalanceArguments),
     /// Show log directories and their disk usage
     LogDirs(brokers::LogDirsArguments),
@@ -83,7 +83,8 @@ enum ClusterCommand {
 
 pub(crate) async fn run(arguments: ClusterArguments) -> Outcome {
     let session = match arguments.command {
-        // A cluster that does not respond is a result of this command, and may be worth the wait.
+        // `health` does not connect first: it reports an unreachable cluster as unhealthy, and with
+        // `--wait` it keeps retrying.
         ClusterCommand::Health(_) => {
             Session::unconnected(&arguments.common.connection, arguments.common.output)?
         }

@@ -33,7 +33,7 @@ Examples:
   ottla mirror delete old";
 
 const SOURCE_EXAMPLES: &str = "\
-A broker inspects the source first, which may take two minutes more than --timeout.
+A broker first inspects the source cluster, so the command waits up to two minutes longer than --timeout.
 
 Examples:
   ottla mirror create old --source kafka-1:9092,kafka-2:9092 --topics 'orders.*' --throttle 50MiB
@@ -45,7 +45,7 @@ Examples:
   ottla mirror pause old
   ottla mirror resume old";
 
-/// What a request gets beyond `--timeout` if the broker inspects the source.
+/// Time added to `--timeout` for requests that make a broker inspect the source cluster.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Arguments of `ottla mirror`.
@@ -60,9 +60,9 @@ pub struct MirrorArguments {
 
 #[derive(Debug, Subcommand)]
 enum MirrorCommand {
-    /// Report what a mirror would copy, and what would keep it from working
+    /// Report what a mirror would copy from a source cluster, and any problems that would stop it
     Check(check::CheckArguments),
-    /// Start to copy a cluster's topics, groups and settings
+    /// Start copying another cluster's topics, groups and settings
     #[command(after_help = SOURCE_EXAMPLES, mut_arg("source", |argument| argument.required(true)))]
     Create {
         #[command(flatten)]
@@ -75,11 +75,12 @@ enum MirrorCommand {
     Alter {
         #[command(flatten)]
         options: Options,
-        /// Regular expression for the whole names of the topics to copy; earlier copies stay
+        /// Regular expression that must match a topic's whole name; topics that were already copied
+        /// are kept
         #[arg(long, value_name = "PATTERN")]
         topics: Option<String>,
-        /// From now on, copy all ACLs, quotas and users. A prefix or wildcard then also covers a topic
-        /// whose own ACL was deleted here
+        /// From now on, copy all ACLs, quotas and users. A copied prefixed or wildcard ACL then
+        /// also grants access to a topic whose own ACL was deleted on this cluster
         #[arg(long)]
         all_access: bool,
     },
@@ -91,12 +92,14 @@ enum MirrorCommand {
     /// Continue copying, or cancel a promotion that has not finished
     #[command(after_help = PAUSE_EXAMPLES)]
     Resume(Named),
-    /// Accept all gaps in the copy that `ottla mirror status` lists
+    /// Accept the gaps that `ottla mirror status` lists, such as records that the source deleted
+    /// before they were copied
     #[command(after_help = "Examples:\n  ottla mirror accept-gaps old")]
     AcceptGaps(Named),
-    /// Stop copying for good, and make the topics writable
+    /// Stop copying permanently, and make the copied topics writable
     Promote(promote::PromoteArguments),
-    /// Delete a mirror, and its topics and settings unless it has been promoted
+    /// Delete a mirror; unless it has been promoted, also delete the topics and settings that it
+    /// copied
     #[command(after_help = EXAMPLES)]
     Delete {
         #[command(flatten)]
@@ -118,13 +121,13 @@ struct Options {
     name: String,
     #[command(flatten)]
     source: SourceArguments,
-    /// Bytes per second for all brokers together, such as 50MiB; 0 is no limit
+    /// Maximum bytes per second that all brokers together copy, such as 50MiB; 0 means no limit
     #[arg(long, value_name = "BYTES_PER_S", value_parser = parse_bytes)]
     throttle: Option<i64>,
 }
 
 pub(crate) async fn run(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
-    // A message may quote the source, which is not trusted.
+    // Escape control characters, because an error may quote the untrusted source cluster.
     execute(arguments, survey).await.map_err(|failure| Failure {
         message: one_line(&failure.message),
         ..failure
@@ -150,10 +153,11 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
             options,
             topics: None,
             all_access: false,
-        } if options.source.is_empty() && options.throttle.is_none() => Err(Failure::usage(
-            "nothing to change",
-        )
-        .hint("use --source, --source-config, --source-controllers, --topics, --all-access or --throttle")),
+        } if options.source.is_empty() && options.throttle.is_none() => {
+            let hint = "use --source, --source-config, --source-controllers, --topics, \
+                        --all-access or --throttle";
+            Err(Failure::usage("nothing to change").hint(hint))
+        }
         MirrorCommand::Alter {
             options,
             topics,
@@ -185,7 +189,7 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
         MirrorCommand::Promote(options) => promote::run(&open().await?, &options).await,
         MirrorCommand::Delete { mirror, confirm } => {
             let session = open().await?;
-let name = &mirror.name;
+            let name = &mirror.name;
             let found = status::find(&session, name).await?;
             if found.state.parse() != Ok(MirrorStage::Promoted) {
                 confirm.require(&format!(
@@ -208,7 +212,7 @@ fn request(name: &str, action: MirrorAction) -> MirrorRequest {
         .with_action(action.name().into())
 }
 
-/// Sends `request` with the options that are given.
+/// Adds the source and throttle from `options` to a create or alter `request`, and sends it.
 async fn configure(
     common: &Common,
     options: &Options,

@@ -41,7 +41,7 @@ enum QuorumCommand {
     #[command(
         after_help = "Examples:\n  ottla quorum add 4@kafka-4:9093\n\nStart the controller first, \
         with the current voters and itself in controller.quorum.voters. It stays a voter until \
-        `ottla quorum remove`, whatever the other nodes list."
+        `ottla quorum remove`, even if controller.quorum.voters on the other nodes does not list it."
     )]
     Add {
         /// The controller's node id and listener
@@ -50,11 +50,11 @@ enum QuorumCommand {
         #[command(flatten)]
         common: Common,
     },
-    /// Remove a voter, unless the others would have no majority
+    /// Remove a voter; refused if the remaining voters would have no working majority
     #[command(
         after_help = "Examples:\n  ottla quorum remove 3\n\nKeep the controller running until the \
-        command returns. It stays out until `ottla quorum add`, whatever controller.quorum.voters \
-        lists."
+        command returns. The controller does not vote again until `ottla quorum add`, even if \
+        controller.quorum.voters still lists it."
     )]
     Remove {
         /// The voter's node id
@@ -63,16 +63,20 @@ enum QuorumCommand {
         #[command(flatten)]
         common: Common,
     },
-    /// Make a stopped controller the only voter, after the majority was lost for good (Ottla only)
+    /// Make a stopped controller the only voter, after a majority of the voters was permanently
+    /// lost (Ottla only)
     #[command(
         after_help = "Examples:\n  ottla quorum recover --config server.properties\n  ottla quorum \
-        recover --config server.properties --execute\n\nRun it on one survivor only: the one with \
-        the highest last term, then index. It reads the configuration as `ottla server` does."
+        recover --config server.properties --execute\n\nRun it without --execute on each surviving \
+        controller. Then use --execute on only one: the controller whose log has the highest last term \
+        or, if the terms are equal, the highest last index. The command reads the configuration as \
+        `ottla server` does."
     )]
     Recover(RecoverArguments),
 }
 
-/// Arguments of `ottla quorum recover`, which needs the server's crates and so runs outside this one.
+/// Arguments of `ottla quorum recover`, which the binary runs itself, because recovery needs the
+/// server's crates.
 #[derive(Debug, Args)]
 pub struct RecoverArguments {
     /// The controller's properties file
@@ -81,7 +85,7 @@ pub struct RecoverArguments {
     /// Set a config key, overriding the file and the environment (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub overrides: Vec<String>,
-    /// Recover; without this, only show what the controller holds
+    /// Perform the recovery; without this option, only show the state of the controller's log
     #[arg(long)]
     pub execute: bool,
     /// Recover even if the quorum works or another controller has a longer log
@@ -125,10 +129,11 @@ async fn add(session: &Session, Voter { id, host, port }: Voter) -> Outcome {
         port,
     };
     let observer = quorum.observers.iter().find(|replica| replica.id == id);
-    // Kafka needs the directory id. Ottla lists a combined node that is not a member yet with its
-    // broker's, which it accepts too.
+    // Kafka requires the new voter's directory id. If the node is also a broker and not yet in the
+    // quorum, Ottla lists it as an observer with the broker's directory id, and accepts that id.
     let directory_id = observer.and_then(|replica| replica.directory_id);
-    // Let the broker time out first, so that its explanation arrives.
+    // Give the broker a shorter timeout than the client's, so that its error message arrives in
+    // time.
     let timeout = session.timeout.mul_f64(0.9);
     let added = session
         .admin

@@ -22,7 +22,8 @@ const DEFAULT_PORT: u16 = 8081;
 /// The option that locates the schema registry.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RegistryUrls {
-    /// Comma-separated schema registry URLs (default: schema.registry.url from --command-config, or port 8081 of the bootstrap hosts)
+    /// Comma-separated schema registry URLs (default: schema.registry.url from --command-config, or
+    /// port 8081 of the bootstrap hosts)
     #[arg(
         long,
         env = "OTTLA_SCHEMA_REGISTRY",
@@ -36,7 +37,8 @@ pub(crate) struct RegistryUrls {
 pub(crate) struct Registry {
     urls: Vec<String>,
     security: ClientSecurity,
-    /// From `basic.auth.user.info`. Without it, the SASL credentials are sent.
+    /// The `Authorization` header built from `basic.auth.user.info`. If it is `None`, the SASL
+    /// credentials are sent instead.
     authorization: Option<String>,
     timeout: Duration,
 }
@@ -175,7 +177,8 @@ impl Registry {
             .map_err(|error| Failure::failed(one_line(&format!("invalid schema: {error}"))))
     }
 
-    /// Appends the name and text of each transitive reference, after those of its dependencies.
+    /// Appends the name and text of each schema that `definition` references, directly or
+    /// indirectly, to `fetched`. A schema comes after the schemas that it references.
     async fn fetch_references(
         &self,
         referrer: &str,

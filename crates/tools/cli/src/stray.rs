@@ -1,4 +1,5 @@
-//! `ottla stray`: list, import and purge logs that are neither assigned nor known to be deleted.
+//! `ottla stray`: lists, imports and purges strays. A stray is a log or a truncated log end that a
+//! broker has set aside, because it cannot be sure that the records may be deleted.
 
 mod import;
 
@@ -20,7 +21,10 @@ const EXAMPLES: &str = "\
 Examples:
   ottla stray list
   ottla stray import orders --execute
-  ottla stray purge orders --execute";
+  ottla stray purge orders --execute
+
+A stray is partition data that a broker has set aside instead of deleting it, such as the log of a topic \
+that the cluster's metadata does not know, or records that were truncated from a log.";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -48,7 +52,8 @@ enum StrayCommand {
     /// List stray partitions
     #[command(after_help = LIST_EXAMPLES)]
     List(Selection),
-    /// Serve a topic's strays again, at their original offsets; a dry run without --execute
+    /// Turn a topic's strays back into partitions, with their original offsets; a dry run without
+    /// --execute
     Import(import::ImportArguments),
     /// Delete strays permanently; a dry run without --execute
     Purge(PurgeArguments),
@@ -136,11 +141,15 @@ impl Selection {
     }
 
     fn matches(&self, stray: &StrayPartition) -> bool {
-        self.topic
+        let matches_name = self
+            .topic
             .as_ref()
-            .is_none_or(|topic| stray.topic == **topic)
-            && (self.topic_id.is_none() || self.topic_id.as_deref() == stray.topic_id.as_deref())
-            && (self.partition.is_empty() || self.partition.contains(&stray.partition))
+            .is_none_or(|topic| stray.topic == **topic);
+        let matches_id =
+            self.topic_id.is_none() || self.topic_id.as_deref() == stray.topic_id.as_deref();
+        let matches_partition =
+            self.partition.is_empty() || self.partition.contains(&stray.partition);
+        matches_name && matches_id && matches_partition
     }
 }
 

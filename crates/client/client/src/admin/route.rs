@@ -9,7 +9,7 @@ use ottla_types::BrokerId;
 use ottla_wire::{ErrorCode, Request};
 
 use super::{Admin, AdminError, BrokerError};
-use crate::{cluster::Lane, error::RequestError};
+use crate::{cluster::ConnectionKind, error::RequestError};
 
 /// A broker that is absent from the metadata for this long is treated as gone rather than
 /// restarting.
@@ -39,7 +39,7 @@ impl Admin {
         if let Some(broker) = self.pinned {
             return Ok(self
                 .cluster
-                .call(broker, Lane::Group, deadline, &build)
+                .call(broker, ConnectionKind::Group, deadline, &build)
                 .await?);
         }
         let mut last = None;
@@ -47,7 +47,7 @@ impl Admin {
             for broker in self.brokers(deadline).await? {
                 let result = self
                     .cluster
-                    .call(broker, Lane::Control, deadline, &build)
+                    .call(broker, ConnectionKind::Control, deadline, &build)
                     .await;
                 match result {
                     Ok(response) => match error_of(&response) {
@@ -95,7 +95,7 @@ impl Admin {
         if self.pinned.is_some() {
             return Ok(self
                 .cluster
-                .call(broker, Lane::Group, deadline, &build)
+                .call(broker, ConnectionKind::Group, deadline, &build)
                 .await?);
         }
         self.brokers(deadline).await?;
@@ -104,7 +104,7 @@ impl Admin {
         loop {
             match self
                 .cluster
-                .call(broker, Lane::Control, deadline, &build)
+                .call(broker, ConnectionKind::Control, deadline, &build)
                 .await
             {
                 Ok(response) => return Ok(response),
@@ -135,9 +135,9 @@ impl Admin {
         }
     }
 
-    /// Like [`Admin::send_to_broker`], for a request that reads all of the broker's coordinators.
-    /// Repeats it until the deadline while the top-level error, which `error_of` extracts, is
-    /// retriable, as it is while a coordinator loads.
+    /// Like [`Admin::send_to_broker`], for a request such as ListGroups that reads all coordinators
+    /// on the broker. Also retries while the response has a retriable top-level error, for example
+    /// while a coordinator is loading. `error_of` extracts that error code.
     pub(super) async fn send_to_coordinators<R: Request>(
         &self,
         broker: BrokerId,
@@ -169,7 +169,8 @@ impl Admin {
                 Ok(()) => {}
                 Err(RequestError::NotSentInTime) => return Err(AdminError::TimedOut(last)),
                 Err(error) if !error.is_retriable() => return Err(error.into()),
-                // An attempt that the deadline cut short explains less than the one before it.
+                // Report the previous attempt's error, because the last attempt only hit the
+                // deadline.
                 Err(error) if Instant::now() >= deadline => {
                     return Err(AdminError::TimedOut(last.or(Some(error.to_string()))));
                 }

@@ -18,7 +18,7 @@ use ottla_wire::{
 
 use super::{Admin, AdminError, BrokerError, check_item};
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     error::code,
     leaders::{by_topic, text, wire_name},
     metadata::TopicPartition,
@@ -31,9 +31,9 @@ pub struct ShareOffset {
     pub topic: String,
     /// The partition index.
     pub partition: i32,
-    /// All records below this offset are finished.
+    /// The share-partition start offset: no record below it will be delivered again.
     pub start_offset: i64,
-    /// The number of unfinished offsets (KIP-1226); `None` if the broker does not know it.
+    /// The number of records that are still to be processed (KIP-1226); `None` if it is unknown.
     pub lag: Option<i64>,
 }
 
@@ -57,7 +57,7 @@ impl Admin {
         };
         let response = self
             .coordinator(name)
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await?;
         let mut offsets = Vec::new();
         for topic in response.groups.iter().flat_map(|group| &group.topics) {
@@ -101,7 +101,7 @@ impl Admin {
         let error_of = |response: &AlterShareGroupOffsetsResponse| code(response.error_code);
         let response = self
             .coordinator(name)
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await?;
         let rows = response.responses.iter().flat_map(|topic| {
             topic.partitions.iter().map(|row| {
@@ -135,7 +135,7 @@ impl Admin {
         let error_of = |response: &DeleteShareGroupOffsetsResponse| code(response.error_code);
         let response = self
             .coordinator(name)
-            .call(Lane::Control, self.deadline(), build, error_of)
+            .call(ConnectionKind::Control, self.deadline(), build, error_of)
             .await?;
         let rows = response.responses.iter().map(|topic| {
             (

@@ -13,7 +13,7 @@ use ottla_wire::{
 
 use super::leave::leave;
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     error::code,
     group::{Committer, Coordinator},
     leaders::text,
@@ -92,7 +92,8 @@ pub(super) struct HeartbeatTask {
     pub(super) timing: HeartbeatConfig,
     pub(super) instance_id: Option<String>,
     pub(super) stop: CancellationToken,
-    /// Cancels the previous generation's heartbeat task, which runs until this one starts.
+    /// Cancels the previous generation's heartbeat task, which keeps running until the new task
+    /// starts.
     pub(super) last: Option<CancellationToken>,
 }
 
@@ -128,6 +129,9 @@ async fn run(
     timing: HeartbeatConfig,
     stop: CancellationToken,
 ) {
+    const EVICTED: MemberStatus = MemberStatus::Lost {
+        reset_member_id: true,
+    };
     let mut last_success = Instant::now();
     let mut pause = timing.interval;
     loop {
@@ -144,20 +148,10 @@ async fn run(
                 "max poll interval exceeded, leaving the group"
             );
             leave(&coordinator, &member, now + timing.interval).await;
-            return heartbeat_state.report(
-                &stop,
-                MemberStatus::Lost {
-                    reset_member_id: true,
-                },
-            );
+            return heartbeat_state.report(&stop, EVICTED);
         }
         if now.duration_since(last_success) > timing.session_timeout {
-            return heartbeat_state.report(
-                &stop,
-                MemberStatus::Lost {
-                    reset_member_id: true,
-                },
-            );
+            return heartbeat_state.report(&stop, EVICTED);
         }
         let deadline = now + timing.session_timeout / 3;
         let build = |version: i16| {
@@ -173,7 +167,7 @@ async fn run(
         let response = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            response = coordinator.call_once(Lane::Control, deadline, build) => response,
+            response = coordinator.call_once(ConnectionKind::Control, deadline, build) => response,
         };
         pause = timing.interval;
         match response.map(|response| code(response.error_code)) {
@@ -195,12 +189,7 @@ async fn run(
             }
             Ok(error @ ErrorCode::UnknownMemberId) => {
                 tracing::debug!(group = coordinator.key(), %error, "membership lost");
-                return heartbeat_state.report(
-                    &stop,
-                    MemberStatus::Lost {
-                        reset_member_id: true,
-                    },
-                );
+                return heartbeat_state.report(&stop, EVICTED);
             }
             Ok(error) if error.is_retriable() => {
                 coordinator.forget();

@@ -18,7 +18,7 @@ use ottla_wire::{
 
 use super::{Coordinator, GroupError};
 use crate::{
-    cluster::Lane,
+    cluster::ConnectionKind,
     error::code,
     leaders::{by_topic, text, wire_name},
     metadata::TopicPartition,
@@ -64,7 +64,7 @@ pub(crate) struct Committer {
 
 impl Committer {
     /// Returns the identity of a non-member, which may commit only while the group is empty.
-    pub(crate) fn outside() -> Committer {
+    pub(crate) fn non_member() -> Committer {
         Committer {
             generation_id: -1,
             member_id: String::new(),
@@ -109,8 +109,8 @@ pub(crate) async fn commit(
         }
         request
     };
-    // OffsetCommit repeats group-level errors on every partition. Extract one, so that it can be
-    // retried.
+    // OffsetCommit has no top-level error: a group-level error is repeated on every partition.
+    // Extract that error, so that `Coordinator::call` can retry the request.
     let error_of = |response: &OffsetCommitResponse| {
         let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         let mut codes = rows.map(|row| code(row.error_code));
@@ -119,7 +119,7 @@ pub(crate) async fn commit(
             .unwrap_or(ErrorCode::None)
     };
     let response = coordinator
-        .call(Lane::Control, deadline, build, error_of)
+        .call(ConnectionKind::Control, deadline, build, error_of)
         .await?;
     let mut results = BTreeMap::new();
     for topic in response.topics {
@@ -190,7 +190,7 @@ pub(crate) async fn committed(
         request
     };
     let response = coordinator
-        .call(Lane::Control, deadline, build, first_error)
+        .call(ConnectionKind::Control, deadline, build, first_error)
         .await?;
     Ok(read_committed(&response))
 }

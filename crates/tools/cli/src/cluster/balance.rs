@@ -19,15 +19,16 @@ Examples:
   ottla cluster balance pause
   ottla cluster balance adopt orders
 
-The balancer runs by itself. Without --dry-run, this command only ends its wait for \
-ottla.balancer.delay.ms, and resets the daily limit on each partition's moves.";
+The balancer runs automatically, but it starts load balancing only after the brokers have been stable for \
+ottla.balancer.delay.ms. `ottla cluster balance` skips that delay and starts now. It also resets the limit \
+on how often a partition may be moved per day. With --dry-run, it changes nothing.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BalanceArguments {
     #[command(subcommand)]
     command: Option<BalanceCommand>,
-    /// Only show the brokers' load, and what the balancer does and would do
+    /// Only show the brokers' load, and the running, planned and blocked moves
     #[arg(long)]
     dry_run: bool,
     /// Wait until nothing is left to move
@@ -40,7 +41,7 @@ enum BalanceCommand {
     /// Start no more moves for repair and load balancing; decommissions go on
     #[command(after_help = EXAMPLES)]
     Pause,
-    /// Continue after a pause
+    /// Resume the balancer after `pause`
     #[command(after_help = EXAMPLES)]
     Resume,
     /// Let the balancer move partitions that were assigned by hand or before an upgrade
@@ -95,13 +96,14 @@ pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outco
     report.end()
 }
 
-/// Fails if planned moves wait for a maintenance, which only an operator ends.
+/// Fails if planned moves are held up by a broker in maintenance. `--wait` would otherwise wait in
+/// vain, because only an operator can end the maintenance.
 fn check_no_maintenance(status: &BalancerStatus) -> Outcome {
-    let resting = status.brokers.iter().find(|broker| {
+    let in_maintenance = status.brokers.iter().find(|broker| {
         BrokerCondition::Maintenance.is_in(&broker.conditions)
             && !BrokerCondition::Decommissioning.is_in(&broker.conditions)
     });
-    match resting
+    match in_maintenance
         .map(|broker| broker.id)
         .filter(|_| status.planned > 0)
     {
@@ -114,7 +116,8 @@ fn check_no_maintenance(status: &BalancerStatus) -> Outcome {
 }
 
 async fn enable(session: &Session, is_enabled: bool) -> Outcome {
-    // Apache Kafka would store the unknown key.
+    // Check first that the cluster has a balancer. Apache Kafka would accept the unknown config
+    // key.
     session
         .admin
         .describe_balancer(BalancerScope::Cluster)

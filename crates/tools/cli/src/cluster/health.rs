@@ -18,11 +18,12 @@ use crate::{
 };
 
 const EXAMPLES: &str = "\
-Exit code 0 means yes. Anything that could not be checked means no, so the user needs DESCRIBE on the
-cluster and on all topics, and DESCRIBE_CONFIGS on the topics for --safe-to-stop.
+The exit code is 0 only if the cluster is healthy or, with --safe-to-stop, if the node can be stopped.
+A check that cannot be made counts as failed. The user therefore needs DESCRIBE on the cluster and on all
+topics, and for --safe-to-stop also DESCRIBE_CONFIGS on the topics.
 
-A new cluster is healthy only once all its voters, and the brokers on those nodes, have joined. It
-cannot know of other brokers before they first register: give their total with --brokers.
+A new cluster is healthy once all its voters, and the brokers on those nodes, have joined. Other brokers
+are unknown until they first register, so pass the expected number of brokers with --brokers.
 
 Examples:
   ottla cluster health
@@ -31,13 +32,13 @@ Examples:
   ottla cluster health --safe-to-stop 2 --wait && systemctl restart ottla";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The number of topics that are named for one problem.
+/// Maximum number of affected topics to list for one problem.
 const TOPICS_SHOWN: usize = 5;
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct HealthArguments {
-    /// Check again until the answer is yes, for at most this long (default: 5m)
+    /// Repeat the check until it passes, for at most this long (default: 5m)
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "5m", value_parser = parse_duration)]
     wait: Option<Duration>,
     /// Also require that at least this many brokers have registered
@@ -68,7 +69,7 @@ pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outco
                 Format::Json => print_json(&to_json(&health, &problems, arguments.safe_to_stop)),
                 Format::Table => show(&health, arguments.safe_to_stop, &obstacles),
             };
-            // A closed pipe counts as success, and must not replace a negative verdict.
+            // If stdout is a closed pipe, `shown` has exit code 0. Return it only if all is well.
             return if obstacles.is_empty() {
                 shown
             } else {
@@ -156,8 +157,8 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
     columns.print()
 }
 
-/// Returns the text that follows a problem: its consequence, its evidence, or the first topics that it
-/// affects.
+/// Returns the details to print after a problem's message: the consequence, the evidence, or the
+/// first few affected topics.
 fn details(problem: &Problem) -> String {
     if *problem == Problem::NoQuorum {
         return ": no leader can be elected, and the state of the partitions is unknown".to_owned();

@@ -27,7 +27,8 @@ pub(crate) struct MoveArguments {
     /// Broker that has the replicas
     #[arg(long, value_name = "ID", value_parser = parse_broker)]
     broker: BrokerId,
-    /// Target log directory, as `ottla cluster log-dirs` shows it; the current one cancels a move
+    /// Target log directory, as `ottla cluster log-dirs` shows it; naming the replica's current
+    /// directory cancels a move
     #[arg(long, value_name = "PATH")]
     to: String,
     /// Wait until the moves are complete
@@ -74,7 +75,7 @@ pub(crate) async fn run(session: &Session, arguments: &MoveArguments) -> Outcome
     report.end()
 }
 
-/// Adds the reason, because AlterReplicaLogDirs returns only a code.
+/// Converts `error` to a failure with a hint, because AlterReplicaLogDirs returns no error message.
 fn explain(error: AdminError, dirs: &[LogDir]) -> Failure {
     let AdminError::Rejected(rejection) = &error else {
         return error.into();

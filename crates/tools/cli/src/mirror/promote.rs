@@ -19,7 +19,7 @@ use crate::{
 
 const EXAMPLES: &str = "\
 Without --force, the promotion waits until the source's producers and consumers have stopped, and
-loses nothing. Ctrl-C does not cancel it; `ottla mirror resume` does.
+loses no records. Ctrl-C does not cancel the promotion; `ottla mirror resume` does.
 
 Examples:
   ottla mirror promote old
@@ -30,10 +30,11 @@ Examples:
 pub(super) struct PromoteArguments {
     /// Name of the mirror
     name: String,
-    /// Do without the source: return to the last consistent cut, and give up the records beyond it
+    /// Promote without the source: truncate the copy to the last consistent cut (offsets at which
+    /// no transaction is half copied), and lose later records
     #[arg(long)]
     force: bool,
-    /// Take whatever has been copied, also parts of transactions, instead of the cut
+    /// Keep all copied records instead of truncating, even if that leaves partial transactions
     #[arg(long, requires = "force")]
     accept_incomplete: bool,
     /// Return as soon as the promotion has begun
@@ -58,7 +59,8 @@ pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outc
         lacks_cut = mode == PromotionMode::Forced
             && mirror.state.parse() != Ok(MirrorStage::Promoted)
             && cut_age(&mirror).is_none();
-        // The first problem of an unchecked mirror says only that. Its gaps follow.
+        // After a failover, the mirror's first problem only says that it has not been checked yet.
+        // Skip that problem, and warn of the gaps that follow it.
         for problem in mirror.problems.iter().skip(mirror.unchecked.into()) {
             eprintln!("ottla: warning: {}", one_line(problem));
         }
@@ -86,7 +88,7 @@ pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outc
     report(session.format, name, "promoted")
 }
 
-/// Completes "This will ..." for a forced promotion.
+/// Describes what a forced promotion loses, as the end of the sentence "This will ...".
 fn loss(mirror: &DescribedMirror, accepts_incomplete: bool) -> String {
     let point = match cut_age(mirror) {
         _ if accepts_incomplete => {

@@ -1,4 +1,4 @@
-//! The options that say how to reach a source, and what to copy from it.
+//! The options that say how to reach a mirror's source cluster, and what to copy from it.
 
 use std::path::PathBuf;
 
@@ -27,19 +27,19 @@ pub(super) struct SourceArguments {
     /// Comma-separated `HOST:PORT` list of the source's bootstrap brokers
     #[arg(long, value_name = "BROKERS")]
     source: Option<String>,
-    /// Kafka client properties file for the source. A mirror reads the paths in it on the brokers,
-    /// if they are in ottla.request.allowed.directories
+    /// Kafka client properties file for the source. Files that it names, such as key stores, are
+    /// read on the brokers and must be in ottla.request.allowed.directories
     #[arg(long, value_name = "FILE")]
     source_config: Option<PathBuf>,
-    /// Controller listeners of a Kafka source, to copy SCRAM users with --all-access. For these,
-    /// keys of --source-config that start with `controller.` override the others
+    /// Controller listeners of a Kafka source, needed to copy SCRAM users with --all-access. For
+    /// these connections, a key `controller.KEY` in --source-config overrides `KEY`
     #[arg(long, value_name = "CONTROLLERS")]
     source_controllers: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Selection {
-    /// Regular expression for the whole names of the topics to copy (default: all)
+    /// Copy only topics whose whole name matches this regular expression (default: all topics)
     #[arg(long, value_name = "PATTERN")]
     pub(super) topics: Option<String>,
     /// Copy all ACLs, quotas and users, and not only the ACLs of the copied topics. The source's
@@ -56,7 +56,8 @@ impl SourceArguments {
         self.source.is_none() && self.source_config.is_none() && self.source_controllers.is_none()
     }
 
-    /// Resolves the file's config providers here, but opens none of its key stores.
+    /// Reads `--source-config` and resolves its config providers on this machine. Does not open the
+    /// key stores that the file names, because their paths may exist only on the brokers.
     pub(super) fn load(&self) -> Outcome<MirrorSource> {
         let read = |path: &PathBuf| {
             read_properties(Some(path), &[])

@@ -37,7 +37,7 @@ offsets | Describe offsets and lag, which is the default.
 members | Describe the members.
 state [STATES] | Describe the state. With --list, show it, and list only groups in these states.
 type [TYPES] | With --list, show the type, and list only groups of these types.
-verbose | Describe more.
+verbose | With --describe, show additional columns, such as epochs.
 dry-run | Only show the new offsets, which is the default.
 execute | Commit the new offsets.
 export | Print the new offsets as CSV.
@@ -110,7 +110,7 @@ fn check(options: &Options) -> Result<&'static str> {
     options.only_with(&["members", "offsets", "verbose"], &["describe"])?;
     options.only_with(&["state"], &["describe", "list"])?;
     options.only_with(&["type"], &["list"])?;
-    // Kafka ignores --dry-run with the other actions, and deletes.
+    // Refuse `--delete --dry-run`. Kafka's tool ignores `--dry-run` there, and really deletes.
     options.only_with(&["dry-run", "export"], &["reset-offsets"])?;
     options.only_with(&reset::TARGETS, &["reset-offsets"])?;
     options.forbid("group", &["all-groups", "list"])?;

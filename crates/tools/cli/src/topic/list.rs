@@ -20,15 +20,15 @@ Examples:
   ottla topic list --deleted
   ottla topic list --topic 'orders-*' --exclude-internal
   ottla topic list --under-replicated -o json
-      exits with code 3 if no topic is under-replicated, and 1 if that is unknown;
-      to gate a restart, use `ottla cluster health`";
+      exits with code 3 if no topic is under-replicated, and with 1 if the metadata may be stale;
+      to check whether a node can be restarted, use `ottla cluster health`";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ListArguments {
     #[command(flatten)]
     filters: Filters,
-    /// List the deleted topics that can be undeleted instead
+    /// List only deleted topics that can still be undeleted
     #[arg(long, conflicts_with = "Filters")]
     deleted: bool,
 }
@@ -40,7 +40,8 @@ struct Row {
     partitions: usize,
     replication_factor: usize,
     internal: bool,
-    /// Like `unavailable`, unknown if the metadata is stale.
+    /// The number of under-replicated partitions. This field and `unavailable` are `None` if the
+    /// metadata is stale.
     under_replicated: Option<usize>,
     unavailable: Option<usize>,
 }
@@ -70,7 +71,8 @@ pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome
             continue;
         }
         let count = |holds: fn(&PartitionDescription) -> bool| {
-            // With a filter, the metadata has been confirmed since the warning.
+            // A partition filter has made the brokers confirm their metadata, so the counts are
+            // reliable even if the session was stale when it connected.
             let is_known = !session.is_stale || filters.filters_partitions();
             is_known.then(|| own.iter().filter(|partition| holds(partition)).count())
         };

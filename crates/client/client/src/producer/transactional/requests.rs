@@ -18,7 +18,7 @@ use ottla_wire::{
 
 use super::TransactionConfig;
 use crate::{
-    cluster::{Cluster, Lane},
+    cluster::{Cluster, ConnectionKind},
     connection::api_versions_request,
     error::code,
     group::{Coordinator, GroupError, GroupOffsets},
@@ -71,10 +71,12 @@ impl Session {
         deadline: Instant,
     ) -> Result<Session, GroupError> {
         let coordinator = Coordinator::for_transaction(cluster.clone(), &config.transactional_id);
-        let versions =
-            coordinator.call(Lane::Control, deadline, api_versions_request, |response| {
-                code(response.error_code)
-            });
+        let versions = coordinator.call(
+            ConnectionKind::Control,
+            deadline,
+            api_versions_request,
+            |response| code(response.error_code),
+        );
         let has_v2 = versions.await?.finalized_features.iter().any(|feature| {
             feature.name.as_str() == "transaction.version" && feature.max_version_level >= 2
         });
@@ -143,7 +145,7 @@ impl Session {
         self.group.take_if(|group| group.key() != offsets.group_id);
         let group = self.group.get_or_insert_with(|| {
             let version = self.version.api_version_max(TXN_OFFSET_COMMIT_V1_MAX);
-            // Version 6 has topic ids instead of names.
+            // Stop at TxnOffsetCommit v5, because v6 needs topic ids instead of names.
             Coordinator::new(self.coordinator.cluster().clone(), &offsets.group_id)
                 .capped(version.min(5))
         });
@@ -225,7 +227,12 @@ async fn call<R: Request + Clone>(
     error_of: fn(&R::Response) -> ErrorCode,
 ) -> Result<R::Response, GroupError> {
     coordinator
-        .call(Lane::Control, deadline, |_| request.clone(), error_of)
+        .call(
+            ConnectionKind::Control,
+            deadline,
+            |_| request.clone(),
+            error_of,
+        )
         .await
 }
 
