@@ -17,14 +17,14 @@ def test_transactional_ids_are_measured_across_restarts(run_program: Callable[..
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
-def test_moves_at_most_double_a_producers_p99(run_program: Callable[..., None]) -> None:
+def test_partition_reassignments_at_most_double_a_producers_p99_latency(run_program: Callable[..., None]) -> None:
     run_program("bench", "balancer")
 
 
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
-def test_tiering_meets_its_targets(run_program: Callable[..., None]) -> None:
+def test_the_tiered_storage_benchmark_stays_within_its_limits(run_program: Callable[..., None]) -> None:
     run_program("bench", "tiering")
 
 
@@ -32,14 +32,14 @@ def test_tiering_meets_its_targets(run_program: Callable[..., None]) -> None:
 @pytest.mark.alone
 @pytest.mark.timeout(900)
 @pytest.mark.kafka_home
-def test_a_mirror_outruns_mirror_maker(run_program: Callable[..., None]) -> None:
+def test_a_mirror_copies_faster_than_mirror_maker(run_program: Callable[..., None]) -> None:
     run_program("bench", "mirror")
 
 
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
-def test_a_hostile_principal_is_isolated(run_program: Callable[..., None]) -> None:
+def test_a_hostile_principal_does_not_slow_down_other_clients(run_program: Callable[..., None]) -> None:
     run_program("bench", "isolation")
 
 

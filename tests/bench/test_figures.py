@@ -22,14 +22,14 @@ def test_killing_a_dedicated_controller_stalls_no_produce(run_program: Callable[
 @pytest.mark.alone
 @pytest.mark.timeout(7200)
 @pytest.mark.root
-def test_every_figure_is_within_its_hard_limit(run_program: Callable[..., None]) -> None:
+def test_every_failover_and_recovery_time_is_within_its_hard_limit(run_program: Callable[..., None]) -> None:
     run_program("bench", "figures", "--rounds=1")
 
 
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(480)
-def test_a_slow_node_at_most_doubles_the_p99(run_program: Callable[..., None]) -> None:
+def test_a_slow_node_at_most_doubles_the_p99_produce_latency(run_program: Callable[..., None]) -> None:
     run_program("bench", "half-alive", "--rounds=2")
 
 

@@ -17,7 +17,9 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 CHANGELOG = "mileage-miles-changelog"
 
 
-def test_a_second_worker_continues_the_totals_of_the_first(cluster: Cluster, apps: Applications) -> None:
+def test_a_second_faust_worker_restores_the_totals_of_the_first_from_the_changelog(
+    cluster: Cluster, apps: Applications
+) -> None:
     bootstrap, packages = cluster.bootstrap, install("faust_app")
     flights = [librdkafka.Record(flight.key, flight.value) for flight in inputs.flights(2_000) if flight.key]
     topics.create(bootstrap, "flights", 3)

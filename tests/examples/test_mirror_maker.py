@@ -40,7 +40,7 @@ def kafka(request: pytest.FixtureRequest) -> Iterator[str]:
         yield node.bootstrap
 
 
-def test_migration_to_ottla_and_failover_to_kafka(cluster: Cluster, apps: Applications, kafka: str) -> None:
+def test_mirror_maker_copies_from_kafka_to_ottla_and_back(cluster: Cluster, apps: Applications, kafka: str) -> None:
     ottla, flights, planes = cluster.bootstrap, inputs.flights(5 * STEP), inputs.planes()
     steps = (flights[start : start + STEP] for start in range(0, len(flights), STEP))
     billed = []

@@ -27,7 +27,9 @@ def packages() -> Path:
     return install("quix")
 
 
-def test_mileage_equals_an_offline_computation(packages: Path, cluster: Cluster, apps: Applications) -> None:
+def test_quixstreams_totals_equal_an_offline_computation_after_failures(
+    packages: Path, cluster: Cluster, apps: Applications
+) -> None:
     bootstrap = cluster.bootstrap
     flights = [librdkafka.Record(flight.key, flight.value) for flight in inputs.flights(40_000) if flight.key]
 

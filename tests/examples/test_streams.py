@@ -33,7 +33,7 @@ def cluster(start_cluster: Callable[..., Cluster]) -> Cluster:
     ("classic", 6_000), pytest.param("streams", 6_000, marks=pytest.mark.full),
     pytest.param("classic", FLIGHTS, marks=pytest.mark.long),
 ])
-def test_daily_delays_equal_an_offline_computation(
+def test_kafka_streams_results_equal_an_offline_computation_after_crashes(
     cluster: Cluster, apps: Applications, protocol: str, count: int
 ) -> None:
     bootstrap, flights = cluster.bootstrap, inputs.flights(count)
@@ -89,7 +89,7 @@ def test_exactly_once_counts_each_departure_once(
 
 
 @pytest.mark.full
-def test_a_standby_takes_over_without_restoring(cluster: Cluster, apps: Applications) -> None:
+def test_a_streams_standby_task_takes_over_without_restoring_its_state(cluster: Cluster, apps: Applications) -> None:
     bootstrap, flights = cluster.bootstrap, inputs.flights(3_000)
     admin = Client(cluster.address(1))
 

@@ -32,7 +32,7 @@ def chaos(binary: Path, tmp_path: Path) -> Iterator[Chaos]:
         yield Chaos(process.stdout.readline())
 
 
-def test_orders_survive_the_loss_of_their_leader(chaos: Chaos) -> None:
+def test_records_survive_the_loss_of_their_partition_leader(chaos: Chaos) -> None:
     with Producer({"bootstrap.servers": chaos.bootstrap_servers, "enable.idempotence": True}) as producer:
         def send(order: str) -> None:
             producer.produce("orders", order, partition=0)

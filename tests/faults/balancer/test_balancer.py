@@ -139,7 +139,9 @@ def rig(request: pytest.FixtureRequest, binary: Path, workspace: Path) -> Iterat
 
 @pytest.mark.alone
 @pytest.mark.isolated("net", "mount")
-def test_growing_losing_draining_and_a_failed_disk_under_chaos(rig: Rig, workspace: Path, console: Console) -> None:
+def test_the_balancer_handles_added_lost_and_drained_brokers_and_a_failed_disk_under_chaos(
+    rig: Rig, workspace: Path, console: Console
+) -> None:
     cluster = rig.cluster
 
     def strike_while_moving() -> None:
@@ -218,7 +220,9 @@ def test_growing_losing_draining_and_a_failed_disk_under_chaos(rig: Rig, workspa
     assert "broker 5 is lost" in events and "broker 6 was decommissioned" in events
 
 
-def test_a_drain_is_cancelled_and_survives_a_failover(start_cluster: Start, workspace: Path) -> None:
+def test_a_broker_drain_can_be_cancelled_and_survives_a_controller_failover(
+    start_cluster: Start, workspace: Path
+) -> None:
     slow = {"ottla.balancer.bytes.per.second": "20000", "ottla.balancer.moves.max": "2"}
     cluster = start_cluster({**SETTINGS, **slow}, brokers=4, controllers=3)
 
@@ -259,7 +263,7 @@ def test_a_drain_is_cancelled_and_survives_a_failover(start_cluster: Start, work
     assert any(4 in it.isr for it in layout(cluster))
 
 
-def test_maintenance_cordon_and_replication_factor(start_cluster: Start) -> None:
+def test_replication_factor_changes_respect_maintenance_mode_and_cordoned_brokers(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, controllers=1)
     cluster.cli.run("topic create orders -p 6 -r 1")
     written = tagged.write(cluster, "orders", "before")

@@ -11,7 +11,9 @@ from harness.waiting import until
 pytestmark = pytest.mark.full
 
 
-def test_a_topic_on_every_broker_is_lowered(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_a_forced_decommission_lowers_the_replication_factor_of_a_topic_on_every_broker(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster({"ottla.balancer.disk.percent.max": "100"}, controllers=1)
     cluster.cli.run("topic create wide -p 3 -r 3")
     cluster.cli.run("topic create narrow -p 3 -r 2")

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.full
 SETTINGS = {"ottla.balancer.disk.percent.max": "100"}
 
 
-def test_maintenance_is_shown(start_cluster: Start) -> None:
+def test_a_broker_in_maintenance_mode_is_shown_as_such(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=2, controllers=1)
     address = cluster.nodes[2].http
     cluster.cli.run("broker maintenance 2 on")
@@ -29,7 +29,7 @@ def test_maintenance_is_shown(start_cluster: Start) -> None:
 
 
 @pytest.mark.isolated("mount")
-def test_full_and_failed_disks_are_named(start_cluster: Start, workspace: Path) -> None:
+def test_full_and_failed_disks_are_named_in_reports(start_cluster: Start, workspace: Path) -> None:
     small, good, broken = SmallDisk(workspace, "small", 512), workspace / "good", workspace / "broken"
     broken.write_text("not a directory")
     settings = {"metadata.log.dir": str(workspace / "metadata"), "log.dirs": f"{small.path},{good},{broken}"}
@@ -41,7 +41,7 @@ def test_full_and_failed_disks_are_named(start_cluster: Start, workspace: Path) 
     until("the dry run", 60, lambda: "failed disk" in cluster.cli.run("cluster balance --dry-run").out, poll_s=0.5)
 
 
-def test_the_coming_repair_is_shown(start_cluster: Start) -> None:
+def test_the_balancer_shows_that_it_will_rebuild_the_replicas_of_a_stopped_broker(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, controllers=1)
     cluster.cli.run("topic create orders -p 3 -r 2")
     cluster.stop(3)
@@ -50,7 +50,7 @@ def test_the_coming_repair_is_shown(start_cluster: Start) -> None:
     assert "will be rebuilt on other brokers" in http.get(cluster.nodes[1].http, "/brokers/balancer", 30)[1]
 
 
-def test_a_wait_for_leveling_fails_during_maintenance(start_cluster: Start) -> None:
+def test_cluster_balance_wait_fails_while_a_broker_is_in_maintenance_mode(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=2, controllers=1)
     cluster.cli.run("topic create orders -p 12 -r 2")
     cluster.cli.run("broker maintenance 2 on")
@@ -59,7 +59,9 @@ def test_a_wait_for_leveling_fails_during_maintenance(start_cluster: Start) -> N
     assert "maintenance 2 off" in cluster.cli.run("cluster balance --wait", code=1).err
 
 
-def test_move_replica_explains_itself(start_cluster: Start, workspace: Path) -> None:
+def test_the_move_replica_command_reports_errors_progress_and_cancellation(
+    start_cluster: Start, workspace: Path
+) -> None:
     a, b = workspace / "a", workspace / "b"
     rate = "replica.alter.log.dirs.io.max.bytes.per.second"
     cluster = start_cluster({"log.dirs": f"{a},{b}"}, brokers=1)
@@ -78,7 +80,7 @@ def test_move_replica_explains_itself(start_cluster: Start, workspace: Path) -> 
     assert "its move is cancelled" in cluster.cli.run(f"{move} {source}").out
 
 
-def test_a_factor_below_min_isr_needs_confirmation(start_cluster: Start) -> None:
+def test_a_replication_factor_below_min_insync_replicas_needs_confirmation(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, controllers=1)
     cluster.cli.run("topic create strict -r 3 --config min.insync.replicas=2")
     cluster.cli.run("topic create plain -r 3")
@@ -88,7 +90,7 @@ def test_a_factor_below_min_isr_needs_confirmation(start_cluster: Start) -> None
     cluster.cli.run("topic alter strict -r 1 --yes --wait")
 
 
-def test_a_replica_that_awaits_its_directory_is_offline(start_cluster: Start, workspace: Path) -> None:
+def test_a_replica_whose_log_directory_is_missing_is_shown_as_offline(start_cluster: Start, workspace: Path) -> None:
     a, b = workspace / "a", workspace / "b"
     cluster = start_cluster({"metadata.log.dir": str(workspace / "metadata"), "log.dirs": f"{a},{b}"}, brokers=1)
     cluster.cli.run("topic create orders")

@@ -39,7 +39,7 @@ def _has_only_flood(leader: codec.Client, topic: str) -> bool:
     return all(row["ProducerId"] in _FLOOD_IDS for row in response["Topics"][0]["Partitions"][0]["ActiveProducers"])
 
 
-def test_every_client_reports_a_retry_that_is_refused(
+def test_every_client_reports_an_error_for_a_retry_after_its_producer_state_was_evicted(
     start_cluster: Callable[..., OttlaProcesses], workspace: Path
 ) -> None:
     cluster = start_cluster(_SETTINGS, brokers=2, controllers=1)

@@ -25,7 +25,7 @@ _CASES = [pytest.param(fault, id=fault.name, marks=() if fault in _SAMPLE else p
 @pytest.mark.alone
 @pytest.mark.targets()
 @pytest.mark.parametrize("fault", _CASES)
-def test_every_client_gets_through(binary: Path, target: str, workspace: Path, fault: Fault) -> None:
+def test_every_client_library_recovers_from_the_fault(binary: Path, target: str, workspace: Path, fault: Fault) -> None:
     if target == "kafka":
         # By default Kafka does not sync what it acknowledges, and would not notice slow syncs.
         syncs = {"log.flush.interval.messages": "1"} if fault.name == "slow-disk" else {}
@@ -49,7 +49,7 @@ def test_every_client_gets_through(binary: Path, target: str, workspace: Path, f
 
 
 @pytest.mark.alone
-def test_with_kafkas_session_timeout_a_short_freeze_harms_nobody(binary: Path, workspace: Path) -> None:
+def test_with_kafkas_session_timeout_a_short_broker_freeze_causes_no_failover(binary: Path, workspace: Path) -> None:
     (fault,) = (fault for fault in FAULTS if fault.name == "short-freeze")
     rig = Rig(binary, workspace, _SETTINGS | {"broker.session.timeout.ms": "9000"})
     with rig.cluster:

@@ -80,7 +80,7 @@ def consume(cluster: OttlaProcesses, partitions: int, records: int) -> None:
     ("segments", "limit"),
     [(500, 256), pytest.param(20_000, 1024, marks=[pytest.mark.full, pytest.mark.timeout(900)])],
 )
-def test_more_segments_than_descriptors(binary: Path, segments: int, limit: int) -> None:
+def test_a_broker_serves_more_segments_than_it_may_have_open_files(binary: Path, segments: int, limit: int) -> None:
     with broker(binary, limit, 1, {"segment.ms": "1"}) as cluster:
         produce(cluster, 1, ROLLED)
         cluster.stop(1)
@@ -110,7 +110,7 @@ def test_more_segments_than_descriptors(binary: Path, segments: int, limit: int)
 
 
 @pytest.mark.parametrize("flush_messages", ["1", pytest.param("1000000", marks=pytest.mark.full)])
-def test_more_partitions_than_descriptors(binary: Path, flush_messages: str) -> None:
+def test_a_broker_serves_more_partitions_than_it_may_have_open_files(binary: Path, flush_messages: str) -> None:
     with broker(binary, 256, 300, {"flush.messages": flush_messages}) as cluster:
         produce(cluster, 300, 3)
         cluster.kill(1)
@@ -119,7 +119,7 @@ def test_more_partitions_than_descriptors(binary: Path, flush_messages: str) -> 
 
 
 @pytest.mark.full
-def test_connections_leave_the_logs_their_descriptors(binary: Path) -> None:
+def test_a_connection_flood_leaves_enough_file_descriptors_for_the_logs(binary: Path) -> None:
     with broker(binary, 256, 1, {"segment.ms": "1"}) as cluster, ExitStack() as flood:
         for _ in range(300):
             flood.enter_context(socket.create_connection(cluster.address(1), 5, ("127.0.0.66", 0)))

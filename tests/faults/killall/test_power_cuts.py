@@ -44,7 +44,7 @@ KEPT_RECORDS_MIN = 400
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("nodes", [1, 3])
 @pytest.mark.parametrize("cuts", [4, pytest.param(100, marks=pytest.mark.long)])
-def test_power_cuts_lose_nothing_and_need_no_operator(
+def test_power_losses_lose_no_acknowledged_record_and_need_no_manual_repair(
     binary: Path, workspace: Path, console: Console, file_system: str, nodes: int, cuts: int
 ) -> None:
     disks = {node: SmallDisk(workspace, f"disk-{node}", DISK_MIB, file_system) for node in range(1, nodes + 1)}
@@ -86,7 +86,7 @@ def test_power_cuts_lose_nothing_and_need_no_operator(
         console.step(f"{file_system}, {nodes} nodes: {cuts} cuts, {loads['kept'].acks.acked:,} records kept")
 
 
-def test_a_power_cut_does_only_what_the_simulated_disk_can_do(
+def test_a_power_loss_on_a_real_file_system_has_only_effects_that_the_simulator_models(
     workspace: Path, console: Console, file_system: str
 ) -> None:
     """Synced changes stay, and a renamed file has one name. Prints which pairs of changes were reordered."""
@@ -125,7 +125,7 @@ def test_a_power_cut_does_only_what_the_simulated_disk_can_do(
     console.step(f"{file_system} on Linux {os.uname().release} kept: {sorted(+reordered)}")
 
 
-def test_a_full_disk_refuses_a_change_only_for_lack_of_space(
+def test_a_full_file_system_fails_operations_only_with_enospc(
     workspace: Path, console: Console, file_system: str
 ) -> None:
     """Prints which of the changes that need no new space were refused."""

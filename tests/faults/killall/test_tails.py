@@ -10,7 +10,9 @@ _RECORDS = 300
 _WARNING = "only in its journal"
 
 
-def test_acknowledged_records_return_and_the_file_tools_warn_until_then(start_cluster: Start) -> None:
+def test_records_only_in_the_journal_survive_a_kill_and_offline_tools_warn_until_the_restart(
+    start_cluster: Start
+) -> None:
     cluster = start_cluster(brokers=1)
     cluster.cli.run("topic create busy --partitions 1")
     topics.wait_in_sync(cluster, "busy")

@@ -16,15 +16,15 @@ PAGE = ROOT / "docs/internals/mutants.md"
 
 
 class TestLists:
-    def test_every_planted_mutant_is_in_the_catalogue(self) -> None:
+    def test_every_mutant_in_the_code_is_in_the_catalogue(self) -> None:
         planted = re.findall(r"(?m)^    (\w+),$", (ROOT / "crates/common/mutants/src/lib.rs").read_text())
         assert [mutant.name for mutant in MUTANTS] == planted
 
-    def test_the_page_has_a_line_for_each(self) -> None:
+    def test_the_documentation_has_a_row_for_every_mutant(self) -> None:
         lines = re.findall(r"^\| ([A-Z]\w+) \|.*$", PAGE.read_text(), re.MULTILINE)
         assert [mutant.name for mutant in MUTANTS] == lines
 
-    def test_an_update_changes_only_the_given_cells(self) -> None:
+    def test_an_update_of_the_mutants_page_changes_only_the_given_cells(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             path = Path(directory) / "page.md"
             path.write_text(PAGE.read_text())
@@ -45,7 +45,7 @@ def _simulator(code: int, *results: tuple[str, str | None]) -> list[str]:
 
 
 class TestSimulation:
-    def test_results_with_a_baseline_run_are_accepted(self) -> None:
+    def test_simulator_results_that_include_a_run_without_a_mutant_are_accepted(self) -> None:
         found = list(simulation.results(_simulator(0, ("AckBeforeReplication", "acked-records-survive"), ("none", None))))
         assert [result.good for result in found] == [True, True]
         found = list(simulation.results(_simulator(1, ("AckBeforeReplication", None), ("none", None))))

@@ -31,17 +31,17 @@ _FOUND = "ottla_broker_damaged_replicas_found_total"
 _HEALED = "ottla_broker_damaged_replicas_healed_total"
 
 
-def test_bit_rot(world: World) -> None:
+def test_a_scrub_detects_flipped_bits_and_the_replica_is_repaired(world: World) -> None:
     """`ottla scrub` detects flipped bits in one node's closed segments."""
     _rot(world, _scrub)
 
 
-def test_bit_rot_read(world: World) -> None:
+def test_a_fetch_detects_flipped_bits_and_the_replica_is_repaired(world: World) -> None:
     """Consumer fetches detect flipped bits in one node's closed segments."""
     _rot(world, _read)
 
 
-def test_bit_rot_check(world: World) -> None:
+def test_the_debug_check_command_reports_flipped_bits(world: World) -> None:
     """`ottla cluster debug-check` reports flipped bits in one node's closed segments."""
     _rot(world, _check)
 

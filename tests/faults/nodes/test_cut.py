@@ -75,35 +75,35 @@ def _scene(world: World, run: Callable[[_Scene], None]) -> None:
         flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
-def test_cut(world: World) -> None:
+def test_a_leader_in_a_network_partition_is_replaced_without_data_loss(world: World) -> None:
     """A leader and some clients are partitioned from the rest of the cluster (guarantee `epoch-fencing`)."""
     _scene(world, lambda scene: _cut_off(scene, active=False))
 
 
-def test_cut_controller(world: World) -> None:
+def test_an_active_controller_in_a_network_partition_is_replaced(world: World) -> None:
     """The active controller is partitioned from the rest of the cluster (guarantees `epoch-fencing`, `durable-metadata`)."""
     _scene(world, lambda scene: _cut_off(scene, active=True))
 
 
-def test_cut_from_controllers(world: World) -> None:
+def test_a_broker_that_cannot_reach_the_controllers_causes_no_data_loss(world: World) -> None:
     """A node loses only its controller traffic. Clients and replication still reach it (guarantees `fast-failover`, `epoch-fencing`)."""
     _scene(world, _cut_from_controllers)
 
 
 @pytest.mark.long
-def test_cut_inbound(world: World) -> None:
+def test_a_node_whose_inbound_packets_are_dropped_causes_no_data_loss(world: World) -> None:
     """All inbound packets of a node are dropped (guarantee `epoch-fencing`)."""
     _scene(world, lambda scene: _one_way(scene, inbound=True, outbound=False))
 
 
 @pytest.mark.long
-def test_cut_outbound(world: World) -> None:
+def test_a_node_whose_outbound_packets_are_dropped_causes_no_data_loss(world: World) -> None:
     """All outbound packets of a node are dropped (guarantee `epoch-fencing`)."""
     _scene(world, lambda scene: _one_way(scene, inbound=False, outbound=True))
 
 
 @pytest.mark.long
-def test_cut_partial(world: World) -> None:
+def test_two_brokers_that_cannot_reach_each_other_cause_no_data_loss(world: World) -> None:
     """Two brokers cannot reach each other, but both reach the active controller (guarantee `epoch-fencing`)."""
     _scene(world, _partial)
 

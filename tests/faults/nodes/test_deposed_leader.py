@@ -22,7 +22,7 @@ _LIMIT_S = 30
 
 @pytest.mark.isolated("net", "mount")
 @pytest.mark.parametrize("acks", [1, -1])
-def test_a_batch_that_the_successor_lacks_fails(binary: Path, acks: int) -> None:
+def test_a_deposed_leader_fails_a_pending_batch_that_the_new_leader_lacks(binary: Path, acks: int) -> None:
     links = Network((1, 2, 3, _CONTROLLER))
     cluster = OttlaProcesses(binary, controllers=1, hosts=links.hosts)
     cluster.launch = {node: links.launch(node) for node in links.hosts}
@@ -38,7 +38,9 @@ def test_a_batch_that_the_successor_lacks_fails(binary: Path, acks: int) -> None
             assert errors(client.receive(_LIMIT_S)) == {Code.NOT_LEADER_OR_FOLLOWER}
 
 
-def test_a_batch_that_the_successor_committed_succeeds(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_a_deposed_leader_acknowledges_a_pending_batch_that_the_new_leader_committed(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster({"broker.session.timeout.ms": "60000", "replica.lag.time.max.ms": "60000"}, controllers=1)
     leader, successor, laggard = _create_topic(cluster)
     with Client(cluster.address(leader)) as client, Client(cluster.address(successor)) as admin:

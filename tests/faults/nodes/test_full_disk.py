@@ -43,7 +43,7 @@ _APPLIED = "kafka_controller_kafkacontroller_lastappliedrecordoffset"
 
 
 @pytest.mark.quick
-def test_full_disk(world: World) -> None:
+def test_a_broker_recovers_after_its_free_disk_space_fell_below_the_minimum(world: World) -> None:
     """Free space in a log directory falls below the configured minimums, then is restored."""
     disk = SmallDisk(world.directory, "log", 256)
     cluster = world.cluster(only={_VICTIM: {**_on(disk, world.directory), **LARGE_VOLUME_RESERVES}})
@@ -60,7 +60,7 @@ def test_full_disk(world: World) -> None:
         _check_recovery(world, cluster, disk, load)
 
 
-def test_full_disk_enospc(world: World) -> None:
+def test_a_broker_recovers_after_its_writes_failed_with_enospc(world: World) -> None:
     """With the free-space minimums disabled, writes fail with ENOSPC under load."""
     disk = SmallDisk(world.directory, "log", 128)
     cluster = world.cluster(only={_VICTIM: {**_on(disk, world.directory), **_NO_FLOORS}})
@@ -74,7 +74,7 @@ def test_full_disk_enospc(world: World) -> None:
         _check_recovery(world, cluster, disk, load)
 
 
-def test_full_disk_metadata(world: World) -> None:
+def test_the_cluster_survives_a_full_metadata_disk_on_the_active_controller(world: World) -> None:
     """The active controller's metadata directory fills up, then space is restored."""
     disks = {node: SmallDisk(world.directory, f"meta-{node}", 64) for node in (1, 2, 3)}
     cluster = world.cluster(only={node: {"metadata.log.dir": str(disk.path)} for node, disk in disks.items()})

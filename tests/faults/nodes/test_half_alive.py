@@ -166,7 +166,7 @@ def _check_replaced(clients: _Clients, node: int, since: float, among: Collectio
 
 @_both_roles
 @pytest.mark.parametrize("fault", _FAULTS)
-def test_the_other_two_nodes_take_over(world: World, fault: str, role: int) -> None:
+def test_two_healthy_nodes_take_over_from_a_slow_or_partly_unreachable_one(world: World, fault: str, role: int) -> None:
     scene = Scene(world)
     with _serving(scene) as clients:
         victim, began = scene.roles()[role], time.monotonic()
@@ -179,7 +179,7 @@ def test_the_other_two_nodes_take_over(world: World, fault: str, role: int) -> N
 
 
 @_both_roles
-def test_one_of_two_disks_hangs(world: World, role: int) -> None:
+def test_a_hung_disk_does_not_affect_the_replicas_on_the_brokers_other_disk(world: World, role: int) -> None:
     """The replicas on the node's other disk keep their roles."""
     scene = Scene(world, disks=2)
     with _serving(scene) as clients:
@@ -198,7 +198,7 @@ def test_one_of_two_disks_hangs(world: World, role: int) -> None:
 
 
 @_both_roles
-def test_two_idle_nodes_are_cut_off_from_each_other(world: World, role: int) -> None:
+def test_one_of_two_idle_brokers_that_cannot_reach_each_other_is_demoted(world: World, role: int) -> None:
     """One of them is demoted before any write has to wait for it."""
     scene = Scene(world)
     with _serving(scene) as clients:
@@ -213,7 +213,7 @@ def test_two_idle_nodes_are_cut_off_from_each_other(world: World, role: int) -> 
             clients.check_progress(time.monotonic())
 
 
-def test_the_healthy_period_grows_with_a_relapse(world: World) -> None:
+def test_a_broker_that_is_demoted_again_must_stay_healthy_twice_as_long_to_return(world: World) -> None:
     scene = Scene(world)
     with _serving(scene):
         victim = scene.roles()[1]
@@ -265,7 +265,7 @@ def test_the_backup_goes_on_without_an_unreachable_broker(world: World) -> None:
             scene.expect("two more restore points", "majority-stays-writable", lambda: len(points() - known) >= 2, began)
 
 
-def test_nobody_is_demoted_if_all_are_slow(world: World) -> None:
+def test_no_broker_is_demoted_if_all_are_slow(world: World) -> None:
     scene = Scene(world)
     with _serving(scene) as clients:
         before, began = scene.partitions(NODES), time.monotonic()

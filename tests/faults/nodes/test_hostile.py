@@ -26,7 +26,7 @@ _GROWTH_MIB = 96
 _STALL_LIMIT_S = 1.0
 
 
-def test_hostile(world: World) -> None:
+def test_malformed_traffic_on_every_port_does_not_disturb_a_producer(world: World) -> None:
     """Sends random bytes, invalid and partial frames, slow writes and connection floods to every port."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)

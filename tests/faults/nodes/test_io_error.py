@@ -32,17 +32,17 @@ _OFFLINE = "kafka_log_logmanager_offlinelogdirectorycount"
 
 
 @pytest.mark.quick
-def test_io_error(world: World) -> None:
+def test_a_failing_fsync_takes_the_log_directory_offline(world: World) -> None:
     """Every fsync in one node's log directory fails."""
     _log_directory(world, "sync-eio")
 
 
-def test_io_error_write(world: World) -> None:
+def test_a_failing_write_takes_the_log_directory_offline(world: World) -> None:
     """Every write to one node's log directory fails."""
     _log_directory(world, "write-eio")
 
 
-def test_io_error_metadata(world: World) -> None:
+def test_the_cluster_survives_failing_fsyncs_of_the_active_controllers_metadata(world: World) -> None:
     """Every fsync in the active controller's metadata directory fails (guarantee `durable-metadata`)."""
     below = {node: world.directory / f"metadata-{node}" for node in (1, 2, 3)}
     cluster = world.cluster(only={node: {"metadata.log.dir": str(path)} for node, path in below.items()})

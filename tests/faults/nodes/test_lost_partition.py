@@ -20,7 +20,7 @@ _OFFLINE = "kafka_log_logmanager_offlinelogdirectorycount"
 _SEGMENT_MS = "1000"
 
 
-def test_lost_partition(world: World) -> None:
+def test_deleting_a_partition_directory_takes_only_that_replica_offline(world: World) -> None:
     """The leader's directory of one partition is deleted while the node is running."""
     cluster = world.cluster()
     with under_load(world, cluster, TOPIC, PARTITIONS, RATE, config={"segment.ms": _SEGMENT_MS}) as load:

@@ -23,21 +23,21 @@ _RATE = 1_000.0
 _RESTART_LIMIT_S = 60.0
 
 
-def test_many_partitions(world: World) -> None:
+def test_failover_and_restart_work_with_1000_partitions(world: World) -> None:
     """Runs with 1,000 partitions of replication factor 3."""
     _many(world, 1)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-def test_many_partitions_5000(world: World) -> None:
+def test_failover_and_restart_work_with_5000_partitions(world: World) -> None:
     """Runs with 5,000 partitions of replication factor 3, in five topics."""
     _many(world, 5)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-def test_many_partitions_10000(world: World) -> None:
+def test_failover_and_restart_work_with_10000_partitions(world: World) -> None:
     """Runs with 10,000 partitions of replication factor 3, in ten topics."""
     _many(world, 10)
 

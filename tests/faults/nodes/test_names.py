@@ -73,7 +73,7 @@ def _await_log(world: World, cluster: OttlaProcesses, nodes: tuple[int, ...], te
     world.confirm_fault(text)
 
 
-def test_names_slow(world: World) -> None:
+def test_a_node_starts_although_dns_lookups_are_slow(world: World) -> None:
     """A node starts although the first name server is dead, so that each lookup takes 3 s."""
     network = Network(_NODES)
     with _named(world, network) as (cluster, _), socket.socket(type=socket.SOCK_DGRAM) as dead:
@@ -87,7 +87,7 @@ def test_names_slow(world: World) -> None:
         _await_log(world, cluster, (2,), "a DNS lookup was slow")
 
 
-def test_names_failing(world: World) -> None:
+def test_nodes_connect_to_known_addresses_while_dns_lookups_fail(world: World) -> None:
     """While every lookup fails, nodes open new connections to the addresses that they know."""
     network = Network(_NODES)
     with _named(world, network) as (cluster, server):
@@ -103,7 +103,7 @@ def test_names_failing(world: World) -> None:
         topics.wait_in_sync(cluster, "meanwhile")
 
 
-def test_names_failing_during_a_failover(world: World) -> None:
+def test_a_controller_failover_succeeds_while_dns_lookups_fail(world: World) -> None:
     """The new active controller's own broker reaches it, although it has never connected there."""
     with _named(world, Network(_NODES)) as (cluster, server):
         active = cluster.wait_controller()
@@ -116,7 +116,7 @@ def test_names_failing_during_a_failover(world: World) -> None:
             await_flow(load, range(3), 30)
 
 
-def test_names_changed(world: World) -> None:
+def test_a_node_is_found_after_its_host_name_resolves_to_a_new_address(world: World) -> None:
     """A node's name disappears with it, and returns with another address, as that of a container does."""
     network = Network(_NODES)
     with _named(world, network) as (cluster, server):

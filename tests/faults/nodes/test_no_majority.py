@@ -22,7 +22,7 @@ _SESSIONS_S = 7.5
 _READ_LIMIT_S = 20.0
 
 
-def test_no_majority(world: World) -> None:
+def test_produce_and_fetch_continue_without_a_controller_majority(world: World) -> None:
     """Kills two of three dedicated controllers, then a broker, which can no longer be removed from the ISR."""
     cluster = world.cluster(controllers=3)
     with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:

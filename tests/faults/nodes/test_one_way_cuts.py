@@ -54,7 +54,9 @@ _SAMPLE = (3, 20, 5, 12, 33, 25)
 
 
 @pytest.mark.parametrize("numbers", [_SAMPLE, pytest.param(range(64), marks=pytest.mark.long)], ids=["sample", "all"])
-def test_combinations_of_one_way_cuts(world: World, numbers: Sequence[int]) -> None:
+def test_writes_continue_with_every_combination_of_one_way_network_partitions(
+    world: World, numbers: Sequence[int]
+) -> None:
     scene, silences = Scene(world), {}
     with scene.cluster as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)

@@ -54,7 +54,7 @@ def _wait_saturated(world: World, cluster: LocalCluster) -> None:
 
 
 @pytest.mark.parametrize("load", _LOADS)
-def test_a_broker_with_more_clients_keeps_its_roles(world: World, load: str) -> None:
+def test_a_broker_that_is_overloaded_by_clients_is_not_demoted(world: World, load: str) -> None:
     with _serving(world) as cluster, ExitStack() as stack:
         topics.assign(cluster.bootstrap, "busy", [[_BUSY]] * 12, {"min.insync.replicas": "1"})
         _bench(cluster, "produce --rate 100 --duration 1s")

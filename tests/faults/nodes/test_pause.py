@@ -30,7 +30,7 @@ _GROUP = "paused-group"
 _SHORT_TIMEOUTS = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
 
 
-def test_pause(world: World) -> None:
+def test_a_paused_leader_is_replaced_and_loses_nothing_when_it_resumes(world: World) -> None:
     """Pauses, for 5 s, a leader that is not the active controller."""
     cluster = world.cluster()
     with under_load(world, cluster, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
@@ -53,7 +53,7 @@ def test_pause(world: World) -> None:
         flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
-def test_pause_controller(world: World) -> None:
+def test_a_paused_active_controller_is_replaced_and_loses_nothing_when_it_resumes(world: World) -> None:
     """Pauses the active controller for 5 s."""
     cluster = world.cluster()
     with under_load(world, cluster, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
@@ -85,7 +85,7 @@ def test_brokers_follow_the_successor_of_a_paused_controller(world: World) -> No
         world.verdict()
 
 
-def test_a_controller_does_not_blame_brokers_for_its_own_pause(world: World) -> None:
+def test_a_controller_fences_no_broker_for_heartbeats_missed_during_its_own_pause(world: World) -> None:
     with world.cluster(controllers=1) as cluster:
         with _paused(world, cluster, 101):
             pass
@@ -95,7 +95,7 @@ def test_a_controller_does_not_blame_brokers_for_its_own_pause(world: World) -> 
         world.verdict()
 
 
-def test_pause_coordinator(world: World) -> None:
+def test_a_group_coordinator_returns_no_stale_offsets_after_a_pause(world: World) -> None:
     """Pauses a group coordinator. After resuming, it must not return stale committed offsets."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, 1)

@@ -22,7 +22,7 @@ _FORCED_EXIT_S = 1.0
 _SHUTDOWN_TIMEOUT, _SECOND_SIGNAL = 4, 143
 
 
-def test_sigterm(world: World) -> None:
+def test_each_node_stops_gracefully_on_sigterm_under_load(world: World) -> None:
     """Gracefully restarts each node in turn, under load."""
     cluster = world.cluster()
     with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:
@@ -43,7 +43,7 @@ def test_sigterm(world: World) -> None:
             topics.wait_in_sync(cluster, TOPIC)
 
 
-def test_sigterm_stuck(world: World) -> None:
+def test_a_shutdown_that_hangs_ends_at_its_timeout_or_on_a_second_sigterm(world: World) -> None:
     """A shutdown blocked on a hung disk ends at the shutdown timeout, or immediately on a second SIGTERM."""
     directory = world.directory / "log"
     only = {
@@ -69,7 +69,7 @@ def test_sigterm_stuck(world: World) -> None:
         flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
-def test_sigterm_alone(world: World) -> None:
+def test_the_last_running_node_stops_on_sigterm_without_a_quorum(world: World) -> None:
     """Stops the last running node, which has no controller quorum and no broker to transfer leadership to."""
     cluster = world.cluster()
     with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:

@@ -48,7 +48,7 @@ def test_a_librdkafka_producer_leaves_a_frozen_leader(world: World, is_controlle
 
 
 @pytest.mark.parametrize("fault", ["pause", "kill", "stop"])
-def test_who_is_prompted(world: World, fault: str) -> None:
+def test_only_clients_that_need_it_get_a_metadata_refresh_hint_after_a_leader_freezes(world: World, fault: str) -> None:
     with world.cluster() as cluster, ExitStack() as stack:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         topics.create(cluster.bootstrap, "unrelated", 1)
@@ -97,7 +97,7 @@ def test_who_is_prompted(world: World, fault: str) -> None:
         assert not fetch("new")
 
 
-def test_a_write_that_waited_for_the_frozen_node_carries_the_prompt(world: World) -> None:
+def test_a_produce_that_waited_for_a_frozen_broker_returns_a_metadata_refresh_hint(world: World) -> None:
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         led = {state.leader: index for index, state in topics.wait_in_sync(cluster, TOPIC).items()}
@@ -114,7 +114,9 @@ def test_a_write_that_waited_for_the_frozen_node_carries_the_prompt(world: World
 
 
 @pytest.mark.parametrize("fault", ["kill", "stop"])
-def test_producers_and_consumers_see_a_fenced_broker_for_9_s(world: World, fault: str) -> None:
+def test_metadata_responses_to_producers_and_consumers_list_a_fenced_broker_for_9_seconds(
+    world: World, fault: str
+) -> None:
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
 

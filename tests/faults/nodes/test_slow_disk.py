@@ -20,7 +20,7 @@ _VICTIM = 3
 _FOLLOWER_LIMIT_S = 6.5
 
 
-def test_slow_disk(world: World) -> None:
+def test_writes_continue_while_every_fsync_of_one_node_hangs(world: World) -> None:
     """Every fsync in one node's log directory hangs."""
     directory = world.directory / "log"
     only = {"log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata")}
@@ -51,7 +51,7 @@ def test_slow_disk(world: World) -> None:
         flows(load, range(PARTITIONS), 10)
 
 
-def test_slow_disk_steady(world: World) -> None:
+def test_fsyncs_that_are_5_ms_slower_shrink_no_isr(world: World) -> None:
     """Every fsync on one node takes 5 ms more, which is too little for a demotion and must not shrink any ISR."""
     directory = world.directory / "log"
     only = {"log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata")}

@@ -30,7 +30,7 @@ _BUSY_PER_CORE = 30
 
 
 @pytest.mark.parametrize("is_secure", [False, True], ids=["plaintext", "sasl_ssl"])
-def test_slow_network(world: World, is_secure: bool) -> None:
+def test_a_cluster_forms_and_fails_over_with_300_ms_of_network_delay(world: World, is_secure: bool) -> None:
     """A cluster forms and serves with 300 ms between its nodes, and again after it loses its controller."""
     network = Network(_NODES)
     cluster = _cluster(world, network)
@@ -43,7 +43,7 @@ def test_slow_network(world: World, is_secure: bool) -> None:
         _writes(world, cluster, "first")
 
 
-def test_slow_network_begins(world: World) -> None:
+def test_a_sudden_network_delay_causes_no_controller_change_and_no_fencing(world: World) -> None:
     """The controller stays active, and fences nobody, when a delay of 200 ms begins on two nodes."""
     network = Network(_NODES)
     with _cluster(world, network) as cluster:
@@ -57,7 +57,7 @@ def test_slow_network_begins(world: World) -> None:
         world.verdict()
 
 
-def test_slow_network_broken_sessions(world: World) -> None:
+def test_brokers_reconnect_to_the_controller_over_a_slow_network(world: World) -> None:
     """After the connections to the controller are reset on a slow network, every broker serves again."""
     network = Network(_NODES)
     with _cluster(world, network) as cluster, _delayed(world, network, _NODES, _WIRE_S):
@@ -73,7 +73,7 @@ def test_slow_network_broken_sessions(world: World) -> None:
 
 
 @pytest.mark.alone
-def test_busy_machine(world: World) -> None:
+def test_a_cluster_forms_and_serves_on_a_machine_with_overloaded_cpus(world: World) -> None:
     """A cluster forms and serves beside 30 busy processes for each core."""
     cluster = _cluster(world, Network(_NODES))
     count = _BUSY_PER_CORE * len(os.sched_getaffinity(0))

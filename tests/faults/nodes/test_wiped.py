@@ -21,12 +21,12 @@ TOPIC, PARTITIONS, RATE = "wiped", 12, 1_200.0
 _REPLACED_LIMIT_S = 20.0
 
 
-def test_wiped(world: World) -> None:
+def test_a_node_rejoins_after_its_data_directory_is_deleted(world: World) -> None:
     """Kills a node under load, deletes its data directory and restarts it."""
     _wipe(world, active=False)
 
 
-def test_wiped_controller(world: World) -> None:
+def test_the_active_controller_rejoins_after_its_data_directory_is_deleted(world: World) -> None:
     """Kills the active controller under load, deletes its data directory and restarts it."""
     _wipe(world, active=True)
 

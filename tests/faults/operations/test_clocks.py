@@ -42,7 +42,9 @@ def append_time_s(cluster: OttlaProcesses, topic: str, partition: int) -> float:
 
 @pytest.mark.parametrize("error_s", [MONTH_S, -MONTH_S], ids=["ahead", "behind"])
 @pytest.mark.parametrize("brokers", [2, 3])
-def test_one_node_starts_with_a_wrong_clock(start_cluster: Start, brokers: int, error_s: int) -> None:
+def test_a_node_that_starts_with_a_wrong_clock_expires_nothing_early(
+    start_cluster: Start, brokers: int, error_s: int
+) -> None:
     cluster = start_cluster(SETTINGS, brokers=brokers)
     cluster.cli.run(f"topic create orders -p {brokers} -r {brokers}")
     cluster.cli.run(f"topic create brief -p 1 -r {brokers} --config retention.ms=1000")
@@ -69,7 +71,7 @@ def test_one_node_starts_with_a_wrong_clock(start_cluster: Start, brokers: int, 
     until("the clocks to agree", 20, lambda: abs(metric("skew")) < 30 and metric("expiry_lag") < 30)
 
 
-def test_a_single_node_resumes_retention_after_a_forward_correction(start_cluster: Start) -> None:
+def test_a_single_node_resumes_retention_after_its_clock_is_set_forward(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=1)
     cluster.cli.run("topic create brief -p 1 -r 1 --config retention.ms=1000")
     restart_with_clock(cluster, 1, -MONTH_S).clear()

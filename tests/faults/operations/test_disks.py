@@ -29,7 +29,7 @@ def placed(cluster: OttlaProcesses, topic: str, future: bool = False) -> dict[in
     return {row["partition"]: Path(it["path"]) for it in dirs for row in it["partitions"] if row["future"] == future}
 
 
-def test_directories_are_added_reordered_emptied_and_removed(start_cluster: Start, workspace: Path) -> None:
+def test_log_directories_can_be_added_reordered_emptied_and_removed(start_cluster: Start, workspace: Path) -> None:
     a, b = workspace / "a", workspace / "b"
     cluster = start_cluster(log_dirs(a), brokers=1)
     cluster.cli.run("topic create old")
@@ -52,7 +52,9 @@ def test_directories_are_added_reordered_emptied_and_removed(start_cluster: Star
     assert tagged.read(cluster, "old") == old
 
 
-def test_refused_starts(start_cluster: Start, workspace: Path) -> None:
+def test_a_broker_refuses_to_start_with_foreign_or_duplicated_log_directories(
+    start_cluster: Start, workspace: Path
+) -> None:
     a, b, copy, foreign = (workspace / name for name in ("a", "b", "copy", "foreign"))
     cluster = start_cluster({"metadata.log.dir": str(workspace / "metadata"), **log_dirs(a, b)}, brokers=1)
     cluster.cli.run("topic create orders -p 2")
@@ -84,7 +86,9 @@ def test_refused_starts(start_cluster: Start, workspace: Path) -> None:
     assert tagged.read(cluster, "orders") == written
 
 
-def test_the_controllers_store_is_not_dropped_with_its_directory(start_cluster: Start, workspace: Path) -> None:
+def test_a_node_refuses_to_start_without_the_log_directory_that_holds_its_metadata(
+    start_cluster: Start, workspace: Path
+) -> None:
     a, b = workspace / "a", workspace / "b"
     cluster = start_cluster(only={1: log_dirs(a, b)})
     cluster.stop(1)
@@ -124,7 +128,7 @@ def test_an_unmounted_disk_counts_as_failed(start_cluster: Start, workspace: Pat
     cluster.cli.run("cluster health --wait 60s")
 
 
-def test_a_failed_disk_is_rebuilt_on_the_other(binary: Path, workspace: Path) -> None:
+def test_the_replicas_of_a_failed_disk_are_rebuilt_on_the_brokers_other_disk(binary: Path, workspace: Path) -> None:
     a, b = workspace / "a", workspace / "b"
     cluster, shim = OttlaProcesses(binary, only={1: log_dirs(a, b)}), Shim(workspace, b)
     cluster.launch[1] = shim.launch
@@ -169,7 +173,9 @@ def test_a_hung_disk_does_not_block_the_replicas_of_the_other(binary: Path, work
         until("the removal", 60, lambda: not list(b.glob("doomed-?")))
 
 
-def test_kafkas_tool_moves_a_replica_that_is_not_there_yet(start_cluster: Start, workspace: Path) -> None:
+def test_kafka_reassign_partitions_chooses_the_log_dir_of_a_replica_that_does_not_exist_yet(
+    start_cluster: Start, workspace: Path
+) -> None:
     home = kafka.kafka_home()
     if home is None:
         pytest.skip("needs KAFKA_HOME")
@@ -195,7 +201,9 @@ def test_kafkas_tool_moves_a_replica_that_is_not_there_yet(start_cluster: Start,
 
 
 @pytest.mark.isolated("mount")
-def test_a_filling_disk_gives_replicas_to_the_other(start_cluster: Start, workspace: Path) -> None:
+def test_replicas_move_from_an_almost_full_disk_to_the_brokers_other_disk(
+    start_cluster: Start, workspace: Path
+) -> None:
     a, b = SmallDisk(workspace, "a", 512), SmallDisk(workspace, "b", 512)
     settings = {"metadata.log.dir": str(workspace / "metadata"), **log_dirs(a.path, b.path)}
     cluster = start_cluster(settings, brokers=1)
@@ -208,7 +216,7 @@ def test_a_filling_disk_gives_replicas_to_the_other(start_cluster: Start, worksp
 
 
 @pytest.mark.isolated("mount")
-def test_a_follower_leaves_its_full_disk(start_cluster: Start, workspace: Path) -> None:
+def test_a_follower_moves_from_a_full_disk_to_the_brokers_other_disk(start_cluster: Start, workspace: Path) -> None:
     a, b = SmallDisk(workspace, "a", 512), SmallDisk(workspace, "b", 512)
     settings = {"metadata.log.dir": str(workspace / "metadata"), **log_dirs(a.path, b.path)}
     cluster = start_cluster({"min.insync.replicas": "1"}, brokers=2, controllers=1, only={1: settings})

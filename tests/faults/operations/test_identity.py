@@ -46,7 +46,7 @@ def test_a_start_without_the_volumes_needs_no_unclean_election(begin: Begin) -> 
 
 @pytest.mark.full
 @pytest.mark.parametrize("controllers", [1, 0], ids=["broker-only", "combined"])
-def test_a_copy_of_a_running_node_exits_and_cannot_lead_later(begin: Begin, binary: Path, controllers: int) -> None:
+def test_a_clone_of_a_running_node_exits_and_cannot_lead_later(begin: Begin, binary: Path, controllers: int) -> None:
     run = begin(controllers)
     cluster = run.cluster
     run.snapshot(1)
@@ -75,7 +75,7 @@ def test_a_copy_of_a_running_node_exits_and_cannot_lead_later(begin: Begin, bina
 
 
 @pytest.mark.full
-def test_the_newest_of_three_snapshots_is_elected(begin: Begin) -> None:
+def test_after_a_restore_from_three_disk_snapshots_the_newest_replica_is_elected(begin: Begin) -> None:
     run = begin(min_isr=1)
     for node in (1, 2, 3):
         run.replicate(10)
@@ -90,7 +90,7 @@ def test_the_newest_of_three_snapshots_is_elected(begin: Begin) -> None:
 
 
 @pytest.mark.full
-def test_a_rolling_disk_replacement_can_rely_on_readiness(begin: Begin) -> None:
+def test_replacing_each_disk_in_turn_is_safe_if_each_step_waits_for_readiness(begin: Begin) -> None:
     run = begin(controllers=0)
     cluster = run.cluster
     old = until("the voters", LIMIT_S, lambda: quorum.voters(cluster.address(1)))

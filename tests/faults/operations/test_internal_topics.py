@@ -33,7 +33,7 @@ def use_internal_topics(cluster: OttlaProcesses) -> None:
 
 
 @pytest.mark.config("ottla.internal.topic.protection")
-def test_destructive_changes_need_the_override(start_cluster: Start) -> None:
+def test_destructive_changes_to_internal_topics_need_an_explicit_override(start_cluster: Start) -> None:
     cluster = start_cluster({**SETTINGS, **REGISTRY, "num.partitions": "3"}, brokers=1)
     assert OVERRIDE in cluster.cli.run("topic create _schemas --config cleanup.policy=delete", code=1).err
     cluster.cli.run("topic create _schemas")
@@ -54,7 +54,7 @@ def test_destructive_changes_need_the_override(start_cluster: Start) -> None:
     assert registry.register("third", avro("string")) == 3
 
 
-def test_the_replication_factor_rises_with_the_cluster(start_cluster: Start) -> None:
+def test_the_replication_factor_of_internal_topics_rises_as_brokers_are_added(start_cluster: Start) -> None:
     cluster = start_cluster({**SETTINGS, **REGISTRY}, brokers=1)
     use_internal_topics(cluster)
     configure(cluster, add=[2, 3], roles=("broker",))
@@ -84,7 +84,9 @@ def test_groups_and_transactions_work_on_a_full_disk(start_cluster: Start, works
 
 
 @pytest.mark.isolated("mount")
-def test_superseded_commits_give_the_reserve_back(start_cluster: Start, workspace: Path) -> None:
+def test_compacting_old_offset_commits_frees_the_reserved_space_of_a_full_disk(
+    start_cluster: Start, workspace: Path
+) -> None:
     disk = SmallDisk(workspace, "log", 256)
     settings = {**SETTINGS, **LARGE_VOLUME_RESERVES, "log.dirs": str(disk.path), "log.cleaner.backoff.ms": "100"}
     cluster = start_cluster(settings, brokers=1)

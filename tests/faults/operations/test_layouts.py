@@ -60,14 +60,14 @@ def test_two_of_three_nodes_serve_after_a_crash_of_all(cluster: OttlaProcesses) 
     assert tagged.read(cluster, "three") == written
 
 
-def test_a_log_that_cannot_be_created_fails_health_with_the_reason(start_cluster: Start) -> None:
+def test_a_log_that_cannot_be_created_fails_the_health_check_with_the_reason(start_cluster: Start) -> None:
     cluster = start_cluster(brokers=1)
     (cluster.data_dir(1) / "t-1").touch()
     topics.create(cluster.bootstrap, "t", 2, replicas=1)
     assert await_problem(cluster, "broker 1 cannot open the log") == ["t-1"]
 
 
-def test_a_broker_without_a_listener_fails_health_once_a_client_uses_it(start_cluster: Start) -> None:
+def test_a_listener_that_one_broker_lacks_fails_the_health_check_once_a_client_uses_it(start_cluster: Start) -> None:
     cluster = start_cluster(brokers=2, controllers=1)
     topics.create(cluster.bootstrap, "t", 1, replicas=2)
     port = free_block(1)
@@ -80,7 +80,7 @@ def test_a_broker_without_a_listener_fails_health_once_a_client_uses_it(start_cl
     assert await_problem(cluster, "broker 2 lacks the listener CLIENTS") == ["t-0"]
 
 
-def test_an_internal_topic_with_too_many_replicas_fails_health(start_cluster: Start) -> None:
+def test_an_internal_topic_with_too_many_replicas_fails_the_health_check(start_cluster: Start) -> None:
     await_problem(start_cluster({"offsets.topic.replication.factor": "3"}, brokers=1), "replication.factor=3 exceeds")
 
 
@@ -110,7 +110,7 @@ def test_followers_replicate_any_record_that_the_leader_accepts(start_cluster: S
 @pytest.mark.root
 @pytest.mark.isolated("mount")
 @pytest.mark.parametrize(("volume_mib", "records_mib"), [(64, 25), (512, 400)])
-def test_a_small_volume_is_mostly_for_records(
+def test_most_of_a_small_volume_is_available_for_records(
     start_cluster: Start, workspace: Path, volume_mib: int, records_mib: int
 ) -> None:
     disk = SmallDisk(workspace, "disk", volume_mib)

@@ -39,7 +39,7 @@ def segments(cluster: OttlaProcesses, node: int, topic: str) -> list[Path]:
     return sorted(path for path in cluster.data_dir(node).glob(f"{topic}-0/*.log") if path.stat().st_size)
 
 
-def test_the_last_leader_is_refilled_although_it_starts_first(start_cluster: Start) -> None:
+def test_the_last_leader_re_replicates_its_missing_files_although_it_starts_first(start_cluster: Start) -> None:
     cluster = start_cluster({"min.insync.replicas": "2"}, brokers=2, controllers=1)
     written = {topic: fill(cluster, topic, 2) for topic in MISTAKES}
     cluster.stop(2)
@@ -55,7 +55,7 @@ def test_the_last_leader_is_refilled_although_it_starts_first(start_cluster: Sta
     assert cluster.metric(1, "ottla_broker_damaged_replicas_found_total") == len(MISTAKES)
 
 
-def test_the_only_replica_reports_a_gap_and_serves_the_rest(start_cluster: Start) -> None:
+def test_a_sole_replica_with_a_missing_segment_reports_the_gap_and_serves_the_rest(start_cluster: Start) -> None:
     cluster = start_cluster({"min.insync.replicas": "1"}, brokers=1)
     written = fill(cluster, "orders", 1)
     cluster.stop(1)

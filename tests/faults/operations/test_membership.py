@@ -32,7 +32,7 @@ def voters(cluster: OttlaProcesses) -> dict[int, object]:
     return quorum.voters(cluster.address(1))
 
 
-def test_replacing_a_disk(cluster: OttlaProcesses) -> None:
+def test_the_documented_procedure_replaces_a_disk(cluster: OttlaProcesses) -> None:
     topics.create(cluster.bootstrap, "orders", 3)
     written = tagged.write(cluster, "orders", "before")
     old = until("the voters", 30, lambda: voters(cluster))[3]
@@ -50,7 +50,7 @@ def test_replacing_a_disk(cluster: OttlaProcesses) -> None:
 
 
 @pytest.mark.full
-def test_replacing_a_node_under_a_new_id(cluster: OttlaProcesses) -> None:
+def test_the_documented_procedure_replaces_a_node_under_a_new_id(cluster: OttlaProcesses) -> None:
     topics.create(cluster.bootstrap, "orders", 3)
     written = tagged.write(cluster, "orders", "before")
 
@@ -68,7 +68,7 @@ def test_replacing_a_node_under_a_new_id(cluster: OttlaProcesses) -> None:
     assert tagged.read(cluster, "orders") == written
 
 
-def test_adding_a_broker(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_the_documented_procedure_adds_a_broker(start_cluster: Callable[..., OttlaProcesses]) -> None:
     # Both brokers use one disk, which may be nearly full.
     cluster = start_cluster({"ottla.balancer.disk.percent.max": "100"}, brokers=1)
     cluster.cli.run("topic create orders -p 4")
@@ -81,7 +81,7 @@ def test_adding_a_broker(start_cluster: Callable[..., OttlaProcesses]) -> None:
     assert tagged.read(cluster, "orders") == written
 
 
-def test_adding_a_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_the_documented_procedure_adds_a_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster(brokers=1)
     racks = {1: "a", 2: "a", 3: "b", 4: "b"}
     configure(cluster, add=[2, 3, 4], roles=("broker",))
@@ -105,7 +105,9 @@ def test_adding_a_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:
 
 
 @pytest.mark.full
-def test_growing_from_one_node_to_three(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_the_documented_procedure_grows_a_cluster_from_one_node_to_three(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster(brokers=1)
     cluster.cli.run("topic create orders -p 3")
     written = tagged.write(cluster, "orders", "before")

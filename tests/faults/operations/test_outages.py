@@ -50,7 +50,7 @@ def test_the_last_in_sync_replica_does_not_lead_without_its_directory(run: Scena
     run.assert_healed()
 
 
-def test_a_longer_log_takes_over_from_a_restored_leader(run: Scenario) -> None:
+def test_a_replica_with_a_longer_log_replaces_a_leader_on_an_old_disk_snapshot(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(1)
     run.await_leader(1)
@@ -60,7 +60,7 @@ def test_a_longer_log_takes_over_from_a_restored_leader(run: Scenario) -> None:
 
 
 @pytest.mark.full
-def test_records_that_a_restored_leader_has_replaced_are_reported_and_can_be_imported(run: Scenario) -> None:
+def test_records_overwritten_by_a_leader_on_an_old_snapshot_are_reported_and_importable(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(1)
     run.produce([b"diverged"])
@@ -81,7 +81,7 @@ def test_records_that_a_restored_leader_has_replaced_are_reported_and_can_be_imp
 
 
 @pytest.mark.full
-def test_records_at_offsets_that_a_restored_leader_has_used_and_deleted_are_kept(run: Scenario) -> None:
+def test_followers_keep_records_whose_offsets_a_leader_on_an_old_snapshot_reused_and_deleted(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(1)
     run.produce([b"diverged"] * 150)
@@ -94,7 +94,7 @@ def test_records_at_offsets_that_a_restored_leader_has_used_and_deleted_are_kept
 
 
 @pytest.mark.full
-def test_records_past_retention_leave_no_stray(run: Scenario) -> None:
+def test_a_stray_log_is_deleted_once_its_records_are_past_retention(run: Scenario) -> None:
     for node in (1, 2):
         run.cluster.reconfigure(node, {"log.retention.check.interval.ms": "200"})
     run.cluster.restart(1)
@@ -109,7 +109,7 @@ def test_records_past_retention_leave_no_stray(run: Scenario) -> None:
 
 
 @pytest.mark.full
-def test_records_that_two_restored_replicas_have_deleted_by_offset_are_reported(
+def test_records_removed_without_a_comparison_after_two_replicas_were_restored_are_reported(
     start_cluster: Callable[..., OttlaProcesses]
 ) -> None:
     cluster = start_cluster({"replica.high.watermark.checkpoint.interval.ms": "3600000"}, controllers=1)
@@ -136,7 +136,7 @@ def test_records_that_two_restored_replicas_have_deleted_by_offset_are_reported(
 
 
 @pytest.mark.full
-def test_an_undelete_from_a_restored_broker_loses_nothing(run: Scenario) -> None:
+def test_undeleting_a_topic_from_a_broker_on_an_old_disk_snapshot_loses_nothing(run: Scenario) -> None:
     run.cluster.restart(1)
     run.cli.run("topic delete", TOPIC, "--yes")
     run.stop(1)
@@ -152,7 +152,7 @@ def test_an_undelete_from_a_restored_broker_loses_nothing(run: Scenario) -> None
 
 
 @pytest.mark.full
-def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenario) -> None:
+def test_a_damaged_log_is_kept_as_a_stray_after_re_replication_from_an_outdated_leader(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(2)
     run.stop(2)
@@ -176,7 +176,7 @@ def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenar
 
 
 @pytest.mark.full
-def test_an_import_that_ends_early_fails_although_producers_fill_the_gap(run: Scenario) -> None:
+def test_an_incomplete_stray_import_fails_even_if_producers_write_the_missing_offsets(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(1)
     run.produce([b"diverged"])
@@ -195,7 +195,7 @@ def test_an_import_that_ends_early_fails_although_producers_fill_the_gap(run: Sc
 
 
 @pytest.mark.full
-def test_a_follower_truncates_nothing_until_it_has_room_for_a_copy(run: Scenario) -> None:
+def test_a_follower_does_not_truncate_until_it_has_disk_space_to_save_the_records(run: Scenario) -> None:
     reserves = ("ottla.produce.free.bytes.min", "ottla.replication.free.bytes.min")
     run.restore(1)
     run.cluster.restart(1)

@@ -21,7 +21,7 @@ def files(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
-def test_recovering_after_two_of_three_disks_are_lost(cluster: OttlaProcesses) -> None:
+def test_the_quorum_can_be_recovered_after_two_of_three_disks_are_lost(cluster: OttlaProcesses) -> None:
     cluster.cli.run("topic create orders -p 3 -r 3 --config retention.ms=123456789")
     written = tagged.write(cluster, "orders", "before")
     assert "locked by another process" in recover(cluster, 3, "--execute", code=1)
@@ -53,7 +53,7 @@ def test_recovering_after_two_of_three_disks_are_lost(cluster: OttlaProcesses) -
     assert "recovered without this controller" in cluster.log_tail(2, 20)
 
 
-def test_a_lagging_survivor_loses_no_records(start_cluster: Start) -> None:
+def test_a_quorum_recovery_from_a_lagging_controller_loses_no_records(start_cluster: Start) -> None:
     cluster = start_cluster(brokers=3, controllers=3)
     topics.create(cluster.bootstrap, "orders", 3)
     written = tagged.write(cluster, "orders", "before")
@@ -82,7 +82,7 @@ def test_a_lagging_survivor_loses_no_records(start_cluster: Start) -> None:
     assert list(read.values()).count(b"missed") == 30
 
 
-def test_running_brokers_follow_a_complete_survivor(start_cluster: Start) -> None:
+def test_running_brokers_follow_a_quorum_recovered_from_an_up_to_date_controller(start_cluster: Start) -> None:
     cluster = start_cluster(brokers=3, controllers=3)
     topics.create(cluster.bootstrap, "orders", 3)
     written = tagged.write(cluster, "orders", "before")
@@ -129,7 +129,7 @@ def test_an_added_voter_can_move_to_another_address(start_cluster: Start) -> Non
     cluster.cli.run("cluster health --wait 20s")
 
 
-def test_a_leader_without_a_majority_is_not_reported(cluster: OttlaProcesses) -> None:
+def test_a_controller_that_lost_its_majority_is_not_reported_as_the_quorum_leader(cluster: OttlaProcesses) -> None:
     active = until("a leader", 30, cluster.active_controller)
     cluster.kill(*(node for node in cluster.node_ids if node != active))
     until("the reason", 30, lambda: "ottla quorum recover" in http.get(cluster.nodes[active].http, "/readyz")[1])

@@ -33,7 +33,7 @@ def unstarted(binary: Path) -> Iterator[OttlaProcesses]:
 
 
 @pytest.mark.parametrize("log", ["orders-0", "__cluster_metadata-0"])
-def test_a_directory_that_kafka_used(unstarted: OttlaProcesses, log: str) -> None:
+def test_a_node_refuses_to_start_on_a_directory_with_kafkas_data(unstarted: OttlaProcesses, log: str) -> None:
     data = unstarted.data_dir(1)
     format_like_kafka(data, 1)
     (data / ".kafka_cleanshutdown").write_text('{"version":0,"brokerEpoch":7}')
@@ -44,7 +44,9 @@ def test_a_directory_that_kafka_used(unstarted: OttlaProcesses, log: str) -> Non
     assert_refused(unstarted, 1, "ZooKeeper")
 
 
-def test_a_combined_node(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_a_combined_node_refuses_to_start_with_a_wrong_cluster_id_or_without_its_metadata(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster({"cluster.id": CLUSTER_ID}, brokers=1)
     cluster.stop(1)
     assert_refused(cluster, 1, "belongs to cluster", {"cluster.id": "another"})
@@ -52,7 +54,9 @@ def test_a_combined_node(start_cluster: Callable[..., OttlaProcesses]) -> None:
     assert_refused(cluster, 1, "quorum was recreated")
 
 
-def test_separate_roles(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_a_dedicated_broker_refuses_to_join_a_recreated_quorum_or_another_cluster(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster({"cluster.id": CLUSTER_ID}, brokers=1, controllers=1)
     cluster.cli.run("topic create orders")
     tagged.write(cluster, "orders", "kept")
@@ -95,7 +99,7 @@ def assert_serves_across_a_crash(cluster: OttlaProcesses, between: Callable[[], 
 
 
 @pytest.mark.parametrize("controllers", [0, 1])
-def test_a_formatted_directory_starts_and_names_the_cluster(binary: Path, controllers: int) -> None:
+def test_a_directory_formatted_by_kafka_is_accepted_and_sets_the_cluster_id(binary: Path, controllers: int) -> None:
     cluster = OttlaProcesses(binary, brokers=1, controllers=controllers)
     for node in cluster.node_ids:
         format_like_kafka(cluster.data_dir(node), node)
@@ -106,7 +110,9 @@ def test_a_formatted_directory_starts_and_names_the_cluster(binary: Path, contro
 @pytest.mark.full
 @pytest.mark.kafka_home
 @pytest.mark.parametrize("options", [[], ["--standalone"]])
-def test_a_start_script_that_runs_kafka_storage(unstarted: OttlaProcesses, options: list[str]) -> None:
+def test_a_start_script_may_run_kafka_storage_format_before_every_start(
+    unstarted: OttlaProcesses, options: list[str]
+) -> None:
     text = (unstarted.directory / "node-1.properties").read_text()
     config = unstarted.directory / "kafka.properties"
     config.write_text(text.replace("quorum.voters=1@", "quorum.bootstrap.servers=") if options else text)
@@ -122,7 +128,7 @@ def test_a_start_script_that_runs_kafka_storage(unstarted: OttlaProcesses, optio
 
 @pytest.mark.full
 @pytest.mark.parametrize("pattern", ["*.log", "CURRENT"])
-def test_a_controller_store_with_a_file_missing(unstarted: OttlaProcesses, pattern: str) -> None:
+def test_a_controller_refuses_to_start_if_a_metadata_file_is_missing(unstarted: OttlaProcesses, pattern: str) -> None:
     unstarted.start()
     unstarted.cli.run("topic create orders")
     unstarted.kill(1)

@@ -14,7 +14,7 @@ ROLES = [pytest.param(1, id="broker-only"), pytest.param(0, id="combined", marks
 
 
 @pytest.mark.parametrize("controllers", ROLES)
-def test_restored_backup_waits_for_the_healthy_replica(begin: Begin, controllers: int) -> None:
+def test_a_broker_restored_from_a_backup_waits_for_the_up_to_date_replica(begin: Begin, controllers: int) -> None:
     run = begin(controllers)
     run.back_up(1)
     run.replicate(100)
@@ -30,7 +30,7 @@ def test_restored_backup_waits_for_the_healthy_replica(begin: Begin, controllers
 
 
 @pytest.mark.parametrize("controllers", ROLES)
-def test_restored_snapshot_loses_its_leadership(begin: Begin, controllers: int) -> None:
+def test_a_leader_restored_from_a_disk_snapshot_loses_its_leadership(begin: Begin, controllers: int) -> None:
     run = begin(controllers)
     run.snapshot(1)
     run.replicate(100)
@@ -45,7 +45,7 @@ def test_restored_snapshot_loses_its_leadership(begin: Begin, controllers: int) 
 
 
 @pytest.mark.full
-def test_leader_whose_partition_directory_was_removed_loses_its_leadership(begin: Begin) -> None:
+def test_a_leader_whose_partition_directory_was_removed_loses_its_leadership(begin: Begin) -> None:
     run = begin()
     run.stop(3, 2, 1)
     shutil.rmtree(run.cluster.data_dir(1) / f"{TOPIC}-0")
@@ -69,7 +69,7 @@ def test_one_command_elects_the_longest_of_stale_logs(begin: Begin) -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("keep", ["longest", "restored"])
-def test_operator_chooses_between_diverged_logs(begin: Begin, keep: str) -> None:
+def test_an_operator_can_choose_the_leader_among_diverged_logs(begin: Begin, keep: str) -> None:
     run = begin(min_isr=1)
     run.snapshot(1)
     run.replicate(100)
@@ -93,7 +93,7 @@ def test_operator_chooses_between_diverged_logs(begin: Begin, keep: str) -> None
 @pytest.mark.parametrize(
     ("controllers", "node"), [(1, 1), (0, 1), (3, 101)], ids=["broker-only", "combined", "controller-only"]
 )
-def test_restore_one_node_of_a_running_cluster(begin: Begin, controllers: int, node: int) -> None:
+def test_one_node_of_a_running_cluster_can_be_restored_from_a_backup(begin: Begin, controllers: int, node: int) -> None:
     run = begin(controllers)
     run.back_up(node)
     run.replicate(100)
@@ -121,7 +121,7 @@ def test_restore_one_node_of_a_running_cluster(begin: Begin, controllers: int, n
 
 @pytest.mark.full
 @pytest.mark.parametrize("controllers", ROLES)
-def test_restore_the_whole_cluster(begin: Begin, controllers: int) -> None:
+def test_the_whole_cluster_can_be_restored_from_backups_of_its_disks(begin: Begin, controllers: int) -> None:
     run = begin(controllers)
     nodes = run.cluster.node_ids
     run.back_up(*nodes)
@@ -135,7 +135,7 @@ def test_restore_the_whole_cluster(begin: Begin, controllers: int) -> None:
 
 
 @pytest.mark.full
-def test_kills_during_startup_do_not_look_stale(begin: Begin) -> None:
+def test_kills_during_startup_do_not_make_a_data_directory_look_stale(begin: Begin) -> None:
     run = begin()
     run.stop(3, 2, 1)
     file = run.cluster.data_dir(1) / "ottla-registration"

@@ -49,7 +49,7 @@ def cluster(start_cluster: Callable[..., OttlaProcesses]) -> OttlaProcesses:
     return start_cluster(settings, brokers=2, controllers=1)
 
 
-def test_a_forgotten_topic_is_kept_imported_and_purged(cluster: OttlaProcesses) -> None:
+def test_a_topic_missing_from_the_metadata_is_kept_as_a_stray_to_import_or_purge(cluster: OttlaProcesses) -> None:
     back_up_controller(cluster)
     cluster.cli.run("topic create orders -p 2 -r 2")
     written = tagged.write(cluster, "orders", "before")
@@ -93,7 +93,7 @@ def test_deletions_and_moves_free_the_space_of_a_broker_that_was_down(cluster: O
 
 @pytest.mark.full
 @pytest.mark.parametrize("case", ["written again", "only read", "purged before its broker starts"])
-def test_a_forgotten_undelete_leaves_a_stray(cluster: OttlaProcesses, case: str) -> None:
+def test_an_undelete_that_the_metadata_has_lost_leaves_a_stray_log(cluster: OttlaProcesses, case: str) -> None:
     cluster.cli.run("topic create orders --replicas 1 --config file.delete.delay.ms=3600000")
     written = tagged.write(cluster, "orders", "before")
     assert tagged.read(cluster, "orders") == written  # Creates the offsets topic before the backup.
@@ -116,7 +116,7 @@ def test_a_forgotten_undelete_leaves_a_stray(cluster: OttlaProcesses, case: str)
 
 
 @pytest.mark.full
-def test_a_deletion_is_remembered_after_a_thousand_others(cluster: OttlaProcesses) -> None:
+def test_a_topic_deletion_is_remembered_after_a_thousand_later_deletions(cluster: OttlaProcesses) -> None:
     cluster.cli.run("topic create orders --replicas 2")
     tagged.write(cluster, "orders", "old")
     cluster.stop(2)
@@ -128,7 +128,7 @@ def test_a_deletion_is_remembered_after_a_thousand_others(cluster: OttlaProcesse
     until("free space", 120, lambda: not directories(cluster, 2, "orders*") + directories(cluster, 1, "other*"), 0.5)
 
 
-def test_forgotten_partitions_moves_and_epochs(cluster: OttlaProcesses) -> None:
+def test_records_survive_when_the_metadata_loses_partitions_reassignments_and_epochs(cluster: OttlaProcesses) -> None:
     cluster.cli.run("topic create grown moved returned --replicas 1")
     written = {topic: tagged.write(cluster, topic, "before") for topic in ("moved", "returned")}
     move(cluster, "returned:0=2")
@@ -190,7 +190,7 @@ def test_running_brokers_stop_when_the_metadata_goes_back_in_time(cluster: Ottla
 
 
 @pytest.mark.full
-def test_another_clusters_log_drops_no_record_of_a_running_producer(
+def test_an_imported_log_with_the_same_producer_id_makes_no_new_record_a_duplicate(
     cluster: OttlaProcesses, start_cluster: Callable[..., OttlaProcesses]
 ) -> None:
     def first_producer(cluster: OttlaProcesses) -> Producer:

@@ -27,7 +27,7 @@ def directories(cluster: OttlaProcesses, pattern: str) -> list[Path]:
 
 
 @pytest.mark.quick
-def test_a_topic_returns_with_its_id_records_configs_and_offsets(start_cluster: Start) -> None:
+def test_an_undeleted_topic_has_its_id_records_configs_and_group_offsets(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=1)
     cluster.cli.run("topic create orders -p 2 --config segment.ms=123456")
     written = tagged.write(cluster, "orders", "before")
@@ -54,7 +54,7 @@ def test_a_topic_returns_with_its_id_records_configs_and_offsets(start_cluster: 
     until("the files are removed", 20, lambda: len(directories(cluster, "orders*")) == 2)
 
 
-def test_only_complete_replicas_lead_and_the_others_catch_up(start_cluster: Start) -> None:
+def test_after_an_undelete_only_complete_replicas_lead_and_the_others_catch_up(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=3, controllers=1)
     cluster.cli.run("topic create orders --replicas 1,2,3")
     written = tagged.write(cluster, "orders", "before")
@@ -86,7 +86,9 @@ def test_a_topic_with_a_missing_file_is_not_undeleted(start_cluster: Start) -> N
 
 
 @pytest.mark.parametrize("versions", [V1, V2], ids=["v1", "v2"])
-def test_transactions_end_as_they_were_decided(start_cluster: Start, versions: Versions) -> None:
+def test_transactions_that_ended_while_a_topic_was_deleted_keep_their_outcome(
+    start_cluster: Start, versions: Versions
+) -> None:
     cluster = start_cluster(SETTINGS, brokers=1)
     brokers = Brokers(cluster)
     partition = Partition(brokers)
@@ -106,7 +108,7 @@ def test_transactions_end_as_they_were_decided(start_cluster: Start, versions: V
     assert partition.read() == ["committed", "ongoing", "next"]
 
 
-def test_the_delay_and_erasure_deadlines_end_the_undo(start_cluster: Start) -> None:
+def test_a_deleted_topic_is_purged_after_its_delete_delay_retention_or_compaction_lag(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=1)
     cluster.cli.run("topic create t.kept")
     cluster.cli.run("topic create t.delay --config file.delete.delay.ms=1000")
@@ -118,7 +120,7 @@ def test_the_delay_and_erasure_deadlines_end_the_undo(start_cluster: Start) -> N
 
 
 @pytest.mark.isolated("mount")
-def test_a_filling_disk_purges_early(start_cluster: Start, workspace: Path) -> None:
+def test_an_almost_full_disk_purges_soft_deleted_topics_early(start_cluster: Start, workspace: Path) -> None:
     disk = SmallDisk(workspace, "log", 256)
     settings = {**SETTINGS, **LARGE_VOLUME_RESERVES, "log.dirs": str(disk.path)}
     cluster = start_cluster(settings, brokers=1)
@@ -129,7 +131,7 @@ def test_a_filling_disk_purges_early(start_cluster: Start, workspace: Path) -> N
     until("the purge", 20, lambda: not list(disk.path.glob("orders*")))
 
 
-def test_a_partition_that_returns_without_a_leader_is_no_success(start_cluster: Start) -> None:
+def test_the_undelete_command_fails_if_a_partition_has_no_leader_afterwards(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=2, controllers=1)
     cluster.cli.run("topic create orders --replicas 1,2 --config min.insync.replicas=1")
     written = tagged.write(cluster, "orders", "before")

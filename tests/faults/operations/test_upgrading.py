@@ -21,7 +21,9 @@ def replace(cluster: OttlaProcesses, node: int, version: dict[str, str]) -> None
     cluster.restart(node)
 
 
-def test_finalizing_needs_every_node_and_then_keeps_old_ones_out(start_cluster: Start) -> None:
+def test_a_feature_level_is_finalized_only_if_all_nodes_support_it_and_then_bars_old_nodes(
+    start_cluster: Start
+) -> None:
     cluster = start_cluster(NEW, controllers=3, only={2: OLD, 103: OLD})
     level = gauge(cluster, 103, SUPPORTED)
     assert gauge(cluster, 101, FINALIZED) == level, "one founding controller is old"
@@ -70,7 +72,7 @@ def test_finalizing_needs_every_node_and_then_keeps_old_ones_out(start_cluster: 
 
 @pytest.mark.full
 @pytest.mark.kafka_home
-def test_kafka_features_sh_finalizes(start_cluster: Start) -> None:
+def test_kafka_features_sh_finalizes_a_feature_level(start_cluster: Start) -> None:
     cluster = start_cluster(brokers=1)
     level = gauge(cluster, 1, FINALIZED) + 1
     replace(cluster, 1, NEW)
@@ -80,7 +82,7 @@ def test_kafka_features_sh_finalizes(start_cluster: Start) -> None:
     assert f"FinalizedVersionLevel: {level}" in row
 
 
-def test_a_new_cluster_starts_at_the_level_of_its_controllers(start_cluster: Start) -> None:
+def test_a_new_cluster_starts_at_the_feature_level_of_its_controllers(start_cluster: Start) -> None:
     cluster = start_cluster(NEW, brokers=1, controllers=1)
     level = gauge(cluster, 101, FINALIZED)
     assert level == gauge(cluster, 101, SUPPORTED)
@@ -99,7 +101,7 @@ def test_a_directory_from_before_the_first_release_is_refused(start_cluster: Sta
     assert_refused(cluster, 1, "from before 0.2.0")
 
 
-def test_kafkas_features(start_cluster: Start) -> None:
+def test_update_features_changes_kafkas_feature_levels_with_kafkas_error_codes(start_cluster: Start) -> None:
     node = start_cluster(brokers=1).nodes[1]
     address = node.address
 
@@ -116,7 +118,9 @@ def test_kafkas_features(start_cluster: Start) -> None:
 
 
 @pytest.mark.parametrize("has_replicas", [False, True])
-def test_a_stopped_broker_is_not_listed_when_its_process_ends(start_cluster: Start, has_replicas: bool) -> None:
+def test_a_stopped_broker_is_no_longer_listed_in_metadata_once_its_process_exits(
+    start_cluster: Start, has_replicas: bool
+) -> None:
     # With this grace period, only the broker's own request can have it fenced in time.
     cluster = start_cluster({"ottla.broker.fencing.grace.ms": "1500"}, controllers=1)
     if has_replicas:

@@ -61,7 +61,9 @@ class Restart:
 
 
 @pytest.mark.parametrize("count", [3, pytest.param(30, marks=pytest.mark.long)])
-def test_rolling_restarts(cluster: Cluster, console: Console, workspace: Path, count: int) -> None:
+def test_rolling_restarts_under_load_fail_no_produce_and_lose_no_record(
+    cluster: Cluster, console: Console, workspace: Path, count: int
+) -> None:
     require_verifier()
     topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
     cooperative = Group(

@@ -34,7 +34,9 @@ OUTPUT = "copied"
 PARTITIONS = 6
 
 
-def test_upgrade_roll_back_upgrade_and_finalize(binary: Path, console: Console, workspace: Path) -> None:
+def test_clients_see_no_error_during_an_upgrade_a_rollback_and_a_finalization(
+    binary: Path, console: Console, workspace: Path
+) -> None:
     require_verifier()
     old = release_binary(binary)
     history, job_history = History(workspace / "versions.jsonl"), workspace / "job.jsonl"

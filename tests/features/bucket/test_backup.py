@@ -19,7 +19,7 @@ from harness.stores import DIRECTORY, MINIO
 pytestmark = pytest.mark.full
 
 
-def test_the_requests_of_a_round_do_not_grow_with_the_partitions(rig: Rig, proxy: StoreProxy) -> None:
+def test_the_bucket_requests_of_a_backup_do_not_grow_with_the_partition_count(rig: Rig, proxy: StoreProxy) -> None:
     # The deletion of unused objects has its own pace, and is left out.
     site = rig.start(BACKUP | {"log.retention.check.interval.ms": "3600000"})
 
@@ -40,7 +40,7 @@ def test_the_requests_of_a_round_do_not_grow_with_the_partitions(rig: Rig, proxy
 
 
 @on(DIRECTORY, MINIO)
-def test_list_and_verify_need_no_cluster_and_name_damaged_objects(rig: Rig) -> None:
+def test_backup_list_and_verify_need_no_cluster_and_name_damaged_objects(rig: Rig) -> None:
     site = rig.start(BACKUP)
     topic, short_lived = Topic(site, TIERED), Topic(site, {"retention.ms": "3600000"})
     empty = rig.next_point()
@@ -92,7 +92,7 @@ def test_one_topic_is_restored_into_the_running_cluster(rig: Rig, config: dict[s
     assert site.cli.attempt("backup restore-topic unknown --as other").code != 0
 
 
-def test_a_client_that_keeps_deleting_records_spoils_no_point(rig: Rig) -> None:
+def test_repeated_delete_records_requests_do_not_invalidate_a_restore_point(rig: Rig) -> None:
     site = rig.start(BACKUP)
     churned = [Topic(site, PLAIN) for _ in range(4)]
     first, is_done = rig.next_point(), threading.Event()
@@ -131,7 +131,7 @@ def test_a_long_open_transaction_is_not_uploaded_again_with_every_segment(rig: R
     assert topic.keys() == written
 
 
-def test_points_last_as_long_as_any_broker_says(rig: Rig) -> None:
+def test_restore_points_are_kept_for_the_longest_retention_of_any_broker(rig: Rig) -> None:
     site = rig.start(BACKUP)
     point = rig.next_point()
     site.cluster.restart_with(1, {"ottla.backup.retention.ms": "1000"})
@@ -139,7 +139,7 @@ def test_points_last_as_long_as_any_broker_says(rig: Rig) -> None:
     assert point in rig.points()
 
 
-def test_a_topic_that_cannot_be_restored_does_not_spoil_the_backup(rig: Rig) -> None:
+def test_backups_continue_after_a_topic_restore_fails_on_a_corrupt_object(rig: Rig) -> None:
     site = rig.start(BACKUP)
     topic = Topic(site, TIERED)
     topic.fill(1500)
@@ -152,7 +152,7 @@ def test_a_topic_that_cannot_be_restored_does_not_spoil_the_backup(rig: Rig) -> 
 
 
 @on(DIRECTORY, MINIO)
-def test_old_points_and_what_only_they_need_are_deleted(rig: Rig) -> None:
+def test_expired_restore_points_and_the_objects_that_only_they_need_are_deleted(rig: Rig) -> None:
     site = rig.start(BACKUP | {"ottla.backup.retention.ms": "3000"})
     kept, idle, deleted = Topic(site, TIERED), Topic(site, PLAIN), Topic(site, TIERED)
     written = {kept: kept.fill(2500), idle: idle.fill(10)}
@@ -173,7 +173,7 @@ def test_old_points_and_what_only_they_need_are_deleted(rig: Rig) -> None:
     assert {topic: topic.at(site).keys() for topic in written} == written
 
 
-def test_with_backups_off_no_point_expires_until_all_are_removed(rig: Rig) -> None:
+def test_with_backups_disabled_restore_points_stay_until_an_operator_removes_them(rig: Rig) -> None:
     site = rig.start(BACKUP | {"ottla.backup.retention.ms": "3000"}, brokers=1)
     topic = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1])
     written = topic.fill(1500)
@@ -191,14 +191,14 @@ def test_with_backups_off_no_point_expires_until_all_are_removed(rig: Rig) -> No
     assert topic.keys() == written
 
 
-def test_a_first_broker_without_an_interval_fails_the_health_check(rig: Rig) -> None:
+def test_the_health_check_fails_if_the_lowest_broker_has_no_backup_interval(rig: Rig) -> None:
     cluster = rig.define(BACKUP)
     cluster.reconfigure(1, {"ottla.backup.interval.ms": "0"})
     cluster.start()
     until("the report", lambda: "broker 1: ottla.backup.interval.ms is not set" in Site(cluster).health())
 
 
-def test_a_takeover_erases_the_topics_that_were_created_after_its_point(rig: Rig) -> None:
+def test_a_takeover_erases_the_topics_that_are_newer_than_its_restore_point(rig: Rig) -> None:
     site = rig.start(BACKUP)
     kept = Topic(site, TIERED)
     written = kept.fill(1500)
@@ -212,7 +212,7 @@ def test_a_takeover_erases_the_topics_that_were_created_after_its_point(rig: Rig
     assert kept.at(site).keys() == written
 
 
-def test_an_offline_partition_holds_up_only_the_restore_of_its_own_topic(rig: Rig) -> None:
+def test_an_offline_partition_blocks_only_the_restore_of_its_own_topic(rig: Rig) -> None:
     site = rig.start(BACKUP)
     topic, offline = Topic(site, {"retention.ms": "3600000"}), Topic(site, {"min.insync.replicas": "1"}, replicas=[3])
     offline.fill(1)

@@ -19,7 +19,7 @@ from harness.store_proxy import Fault, StoreProxy
 pytestmark = pytest.mark.full
 
 
-def test_a_new_replica_copies_only_the_tail_and_knows_the_producers(rig: Rig) -> None:
+def test_a_new_tiered_replica_copies_only_local_segments_but_has_the_producer_state(rig: Rig) -> None:
     site = rig.start()
     topic = Topic(site, TIERED, replicas=[1, 2])
     producer = site.call(topic.leader, "InitProducerId", 4, **init_producer(None))
@@ -36,7 +36,7 @@ def test_a_new_replica_copies_only_the_tail_and_knows_the_producers(rig: Rig) ->
     assert topic.keys(start=1) == written
 
 
-def test_leaders_killed_during_uploads_leave_no_gap_and_no_garbage(rig: Rig, proxy: StoreProxy) -> None:
+def test_leaders_killed_during_uploads_leave_no_offset_gap_and_no_orphaned_object(rig: Rig, proxy: StoreProxy) -> None:
     site = rig.start()
     topic = Topic(site, TIERED)
     written = topic.fill(500)
@@ -77,7 +77,7 @@ def _elect_unclean(site: Site, topic: Topic, elected: int) -> None:
     until(f"the election of broker {elected}", leads)
 
 
-def test_an_unclean_leader_behind_the_bucket_continues_at_its_end(rig: Rig) -> None:
+def test_an_uncleanly_elected_leader_behind_the_bucket_continues_at_the_buckets_end_offset(rig: Rig) -> None:
     site = rig.start()
     topic, written = _lone_leader(site)
     written += topic.fill(2300, "old")
@@ -94,7 +94,9 @@ def test_an_unclean_leader_behind_the_bucket_continues_at_its_end(rig: Rig) -> N
     assert topic.keys() == written
 
 
-def test_an_unclean_leader_ahead_of_the_bucket_replaces_its_records(rig: Rig, proxy: StoreProxy) -> None:
+def test_an_unclean_election_replaces_the_records_that_another_leader_uploaded_meanwhile(
+    rig: Rig, proxy: StoreProxy
+) -> None:
     site = rig.start()
     topic, written = _lone_leader(site)
     proxy.inject(Fault.UNAVAILABLE, r"^PUT .*/logs/")
@@ -112,7 +114,7 @@ def test_an_unclean_leader_ahead_of_the_bucket_replaces_its_records(rig: Rig, pr
     assert topic.keys() == written
 
 
-def test_a_leader_that_continues_at_the_end_of_the_bucket_writes_the_lost_markers(rig: Rig) -> None:
+def test_a_leader_that_skips_to_the_buckets_end_offset_rewrites_lost_transaction_markers(rig: Rig) -> None:
     site = rig.start(brokers=3, controllers=1)
     aborted, committed, later = (Producer(site, V2).start() for _ in range(3))
     topic, written = _lone_leader(site)
@@ -131,7 +133,7 @@ def test_a_leader_that_continues_at_the_end_of_the_bucket_writes_the_lost_marker
     assert Mirror(site, here, topic).check(topic).keys() == written
 
 
-def test_a_recovered_quorum_continues_at_the_end_of_the_bucket(rig: Rig) -> None:
+def test_after_a_quorum_recovery_a_tiered_log_continues_at_the_buckets_end_offset(rig: Rig) -> None:
     site = rig.start()
     topic, cluster = Topic(site, TIERED), site.cluster
     written = topic.fill(1500)
@@ -152,7 +154,9 @@ def test_a_recovered_quorum_continues_at_the_end_of_the_bucket(rig: Rig) -> None
 @pytest.mark.parametrize(
     ("config", "before"), [(PLAIN, 0), (TIERED, 0), (TIERED, 1500)], ids=["before-tiering", "before-an-upload", "later"]
 )
-def test_controllers_from_an_older_copy_find_the_history(rig: Rig, config: dict[str, str], before: int) -> None:
+def test_tiered_records_are_found_again_after_the_metadata_is_restored_from_an_older_copy(
+    rig: Rig, config: dict[str, str], before: int
+) -> None:
     site = rig.start(brokers=1)
     topic, cluster = Topic(site, config | {"min.insync.replicas": "1"}, replicas=[1]), site.cluster
     written = topic.fill(before)
@@ -178,7 +182,7 @@ def test_controllers_from_an_older_copy_find_the_history(rig: Rig, config: dict[
     assert topic.keys() == written
 
 
-def test_a_stray_is_not_imported_without_its_history_by_mistake(rig: Rig) -> None:
+def test_importing_a_stray_without_its_tiered_segments_needs_an_explicit_config(rig: Rig) -> None:
     site = rig.start(brokers=1)
     (cluster := site.cluster).stop(1)
     metadata, copy = cluster.data_dir(1) / "__cluster_metadata", cluster.directory / "copy"
@@ -198,7 +202,7 @@ def test_a_stray_is_not_imported_without_its_history_by_mistake(rig: Rig) -> Non
 
 
 @pytest.mark.parametrize("deleted", [0, 20])
-def test_controllers_that_missed_the_end_of_a_restore_do_not_repeat_it(
+def test_controllers_with_metadata_from_the_middle_of_a_restore_do_not_repeat_the_restore(
     rig: Rig, proxy: StoreProxy, deleted: int
 ) -> None:
     site = rig.start(BACKUP, brokers=1)

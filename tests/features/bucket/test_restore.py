@@ -38,7 +38,7 @@ def _check(site: Site, written: Written, more: int = 0) -> None:
 
 
 @pytest.mark.quick
-def test_the_same_nodes_come_back_from_a_directory_after_losing_their_disks(rig: Rig) -> None:
+def test_a_cluster_that_lost_its_disks_is_restored_from_a_bucket_in_a_local_directory(rig: Rig) -> None:
     site = rig.start(BACKUP)
     written = _populate(rig, site)
     site.destroy()
@@ -66,7 +66,7 @@ def test_a_restore_keeps_the_logs_that_it_finds_as_strays(rig: Rig) -> None:
 
 
 @on(MINIO)
-def test_metadata_offsets_and_schemas_come_back(rig: Rig) -> None:
+def test_a_restore_brings_back_metadata_group_offsets_and_schemas(rig: Rig) -> None:
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
     settings = REGISTRY | {"authorizer.class.name": authorizer, "super.users": "User:ANONYMOUS"}
     settings["ottla.http.security.listener.name"] = "PLAINTEXT"
@@ -103,7 +103,7 @@ def test_metadata_offsets_and_schemas_come_back(rig: Rig) -> None:
     assert registry.register("refunds-value", rest.record(refund="long")) == first + 1
 
 
-def test_consent_to_end_tiering_deletes_nothing_of_a_topic_that_was_not_tiered(rig: Rig) -> None:
+def test_remote_log_delete_on_disable_deletes_nothing_of_a_restored_topic_without_tiering(rig: Rig) -> None:
     site = rig.start(BACKUP)
     topic = Topic(site, PLAIN)
     written = topic.fill(2500)
@@ -117,7 +117,7 @@ def test_consent_to_end_tiering_deletes_nothing_of_a_topic_that_was_not_tiered(r
     assert topic.keys() == written
 
 
-def test_a_drill_only_reads_the_bucket(rig: Rig, proxy: StoreProxy) -> None:
+def test_a_read_only_restore_does_not_write_to_the_bucket(rig: Rig, proxy: StoreProxy) -> None:
     original = rig.start(BACKUP)
     written = _populate(rig, original)
     proxy.inject(Fault.DOWN)  # No write of the original may be under way when the bucket is compared.
@@ -136,7 +136,7 @@ def test_a_drill_only_reads_the_bucket(rig: Rig, proxy: StoreProxy) -> None:
     assert rig.store.digests() == before
 
 
-def test_a_drill_runs_on_one_node_beside_the_original(rig: Rig) -> None:
+def test_a_read_only_restore_runs_on_one_node_while_the_original_cluster_runs(rig: Rig) -> None:
     original = rig.start(BACKUP)
     written = _populate(rig, original)
     alone = {"ottla.restore.url": rig.store.url, "ottla.remote.storage.url": None, "ottla.restore.broker.ids": "1"}
@@ -193,7 +193,7 @@ def test_an_interrupted_restore_goes_on_at_the_next_start(rig: Rig, proxy: Store
     rig.next_point()
 
 
-def test_a_restore_without_a_point_is_refused(rig: Rig) -> None:
+def test_a_restore_fails_if_the_bucket_has_no_restore_point(rig: Rig) -> None:
     assert "no restore point" in rig.refusal(rig.restoring())
     site = rig.start(BACKUP)
     rig.next_point(1)
@@ -205,7 +205,7 @@ def test_a_restore_without_a_point_is_refused(rig: Rig) -> None:
     assert "no owners/" in rig.refusal(rig.restoring())
 
 
-def test_a_restore_skips_newer_points_that_are_incomplete(rig: Rig) -> None:
+def test_a_restore_skips_newer_restore_points_that_are_incomplete(rig: Rig) -> None:
     site = rig.start(BACKUP)
     written = _populate(rig, site)
     rig.next_point(1)
@@ -237,7 +237,7 @@ def test_a_consumer_learns_of_a_truncation_whose_offset_is_in_the_bucket(rig: Ri
     assert requests.only_partition(site.call(topic.leader, "Fetch", 12, **fetch))["DivergingEpoch"]["EndOffset"] == 50
 
 
-def test_each_restore_expires_nothing_until_it_is_released(rig: Rig) -> None:
+def test_after_every_restore_retention_is_paused_until_an_operator_resumes_it(rig: Rig) -> None:
     site = rig.start(BACKUP, brokers=1)
     site.cli.run(f"config set brokers {HOLD}=false")
     topic = Topic(site, TIERED)
@@ -254,7 +254,7 @@ def test_each_restore_expires_nothing_until_it_is_released(rig: Rig) -> None:
     site.cli.run("cluster health --wait 1m")
 
 
-def test_a_takeover_never_has_fewer_replicas_than_the_point(rig: Rig) -> None:
+def test_a_restore_onto_fewer_brokers_than_a_topics_replication_factor_is_refused(rig: Rig) -> None:
     site = rig.start(BACKUP)
     _populate(rig, site)
     site.destroy()
@@ -274,7 +274,9 @@ def test_a_node_is_not_ready_while_its_restore_waits_for_other_brokers(rig: Rig)
     assert not http.is_ready(address)
 
 
-def test_an_incomplete_point_splits_no_transaction_without_consent(rig: Rig, proxy: StoreProxy) -> None:
+def test_restoring_an_incomplete_restore_point_splits_a_transaction_only_if_enabled(
+    rig: Rig, proxy: StoreProxy
+) -> None:
     site = rig.start(BACKUP)
     debits, plain, producer = Topic(site), Topic(site), Producer(site, V2).start()
     credits = Topic(site, {"min.insync.replicas": "1"}, replicas=[3])

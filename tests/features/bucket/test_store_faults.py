@@ -43,7 +43,7 @@ def test_producers_go_on_and_nothing_local_is_deleted_while_uploads_fail(
     assert topic.keys() == written
 
 
-def test_an_outage_is_reported_without_the_secret(rig: Rig, proxy: StoreProxy) -> None:
+def test_an_object_store_outage_is_reported_without_revealing_the_secret_key(rig: Rig, proxy: StoreProxy) -> None:
     site = rig.start()
     topic = Topic(site, TIERED)
     site.cli.run("cluster health --wait 1m")
@@ -63,7 +63,7 @@ def test_an_outage_is_reported_without_the_secret(rig: Rig, proxy: StoreProxy) -
 
 
 @pytest.mark.parametrize("folder", ["owners", "logs"])
-def test_a_put_whose_reply_is_lost_does_no_harm(rig: Rig, proxy: StoreProxy, folder: str) -> None:
+def test_an_upload_whose_response_is_lost_does_no_harm(rig: Rig, proxy: StoreProxy, folder: str) -> None:
     proxy.inject(Fault.LOST_REPLY, f"^PUT .*/{folder}/", times=1 if folder == "owners" else 3)
     site = rig.start()
     topic = Topic(site, TIERED)
@@ -74,7 +74,9 @@ def test_a_put_whose_reply_is_lost_does_no_harm(rig: Rig, proxy: StoreProxy, fol
     assert topic.keys() == written
 
 
-def test_reads_advance_although_the_store_is_slower_than_a_fetch_waits(rig: Rig, proxy: StoreProxy) -> None:
+def test_consumers_make_progress_although_a_download_takes_longer_than_the_fetch_wait(
+    rig: Rig, proxy: StoreProxy
+) -> None:
     site = rig.start()
     topic = Topic(site, TIERED)
     written = topic.fill(3500)
@@ -86,7 +88,7 @@ def test_reads_advance_although_the_store_is_slower_than_a_fetch_waits(rig: Rig,
 
 
 @pytest.mark.parametrize("damage", ["corrupt", "delete"])
-def test_a_damaged_object_is_named_and_fails_only_its_offsets(rig: Rig, damage: str) -> None:
+def test_a_damaged_object_is_reported_and_fails_only_fetches_of_its_offsets(rig: Rig, damage: str) -> None:
     site = rig.start()
     topic = Topic(site, TIERED)
     written = topic.fill(1500)
@@ -104,14 +106,14 @@ def test_a_damaged_object_is_named_and_fails_only_its_offsets(rig: Rig, damage: 
     assert topic.keys() == written[intact:]
 
 
-def test_a_store_that_ignores_conditional_writes_is_refused(rig: Rig, proxy: StoreProxy) -> None:
+def test_an_object_store_that_ignores_conditional_writes_is_refused(rig: Rig, proxy: StoreProxy) -> None:
     proxy.inject(Fault.UNCONDITIONAL)
     log = rig.refusal()
     assert "ignores conditional writes" in log
     assert SECRET_KEY not in log
 
 
-def test_a_second_cluster_is_refused(rig: Rig) -> None:
+def test_a_second_cluster_cannot_use_the_same_bucket(rig: Rig) -> None:
     first = rig.start()
     until("the owner", lambda: rig.store.names("owners/"))
     first.kill()
@@ -120,7 +122,7 @@ def test_a_second_cluster_is_refused(rig: Rig) -> None:
     assert rig.store.digests() == before
 
 
-def test_the_size_limit_holds_while_the_store_is_down(rig: Rig, proxy: StoreProxy) -> None:
+def test_retention_bytes_is_enforced_while_the_object_store_is_down(rig: Rig, proxy: StoreProxy) -> None:
     site = rig.start()
     topic = Topic(site, TIERED | {"retention.bytes": str(3 << 20)})
     topic.fill(1500)
@@ -131,7 +133,7 @@ def test_the_size_limit_holds_while_the_store_is_down(rig: Rig, proxy: StoreProx
     until("the deletion of local records", lambda: topic.offset(EARLIEST_LOCAL) > seam)
 
 
-def test_brokers_that_see_two_buckets_use_only_one(rig: Rig, workspace: Path) -> None:
+def test_brokers_configured_with_different_buckets_write_backups_to_only_one(rig: Rig, workspace: Path) -> None:
     cluster, other = rig.define(BACKUP), Directory(workspace / "not-mounted")
     cluster.reconfigure(1, other.settings)
     cluster.start()
@@ -150,7 +152,7 @@ def test_brokers_that_see_two_buckets_use_only_one(rig: Rig, workspace: Path) ->
     assert topic.at(rig.start(rig.restoring())).keys() == written
 
 
-def test_a_cluster_on_copies_of_the_disks_leaves_the_bucket_to_the_original(rig: Rig) -> None:
+def test_a_cluster_on_cloned_disks_does_not_take_the_bucket_from_the_original(rig: Rig) -> None:
     settings = BACKUP | {"ottla.backup.retention.ms": "1000"}
     copy, moved = rig.start(settings, brokers=1), rig.define(settings, brokers=1)
     topic = Topic(copy, TIERED | {"min.insync.replicas": "1"}, replicas=[1])
@@ -175,7 +177,7 @@ def test_a_cluster_on_copies_of_the_disks_leaves_the_bucket_to_the_original(rig:
     assert topic.keys() == written
 
 
-def test_a_start_on_older_disks_deletes_nothing_that_the_right_ones_need(rig: Rig) -> None:
+def test_a_start_on_outdated_disks_deletes_no_object_that_the_current_disks_need(rig: Rig) -> None:
     site = rig.start(brokers=1)
     topic, cluster = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1]), site.cluster
     disk, old, right = cluster.data_dir(1), cluster.directory / "old", cluster.directory / "right"
@@ -227,7 +229,7 @@ def test_lost_objects_are_uploaded_again_while_the_brokers_have_their_records(ri
 
 
 @pytest.mark.parametrize("kind", ["tails/", ".segment", ".manifest"])
-def test_emptied_objects_are_uploaded_again(rig: Rig, kind: str) -> None:
+def test_objects_truncated_to_zero_bytes_are_uploaded_again(rig: Rig, kind: str) -> None:
     site = rig.start(BACKUP, brokers=1)
     topic = Topic(site, PLAIN)
     written = topic.fill(2500)
@@ -242,7 +244,7 @@ def test_emptied_objects_are_uploaded_again(rig: Rig, kind: str) -> None:
     assert topic.at(rig.start(rig.restoring(), brokers=1)).keys() == written
 
 
-def test_a_lost_segment_that_nobody_reads_is_reported(rig: Rig) -> None:
+def test_a_segment_lost_from_the_bucket_is_reported_even_if_nobody_reads_it(rig: Rig) -> None:
     site = rig.start()
     topic = Topic(site, TIERED)
     topic.fill(2500)
@@ -252,7 +254,7 @@ def test_a_lost_segment_that_nobody_reads_is_reported(rig: Rig) -> None:
     assert site.cli.attempt("cluster health").code != 0
 
 
-def test_retention_frees_a_bucket_that_takes_no_writes(rig: Rig, proxy: StoreProxy) -> None:
+def test_retention_deletes_objects_from_a_bucket_that_rejects_uploads(rig: Rig, proxy: StoreProxy) -> None:
     site = rig.start(brokers=1)
     topic = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1])
     topic.fill(2500, "expired")
@@ -263,7 +265,7 @@ def test_retention_frees_a_bucket_that_takes_no_writes(rig: Rig, proxy: StorePro
     waiting.until("the deletion", 300, lambda: not topic.objects(rig.store, ".segment"), poll_s=0.5)
 
 
-def test_nothing_is_committed_to_a_directory_that_is_no_longer_mounted(rig: Rig, workspace: Path) -> None:
+def test_no_upload_counts_as_done_if_the_bucket_directory_is_no_longer_mounted(rig: Rig, workspace: Path) -> None:
     site = rig.start()
     topic, path = Topic(site, TIERED), workspace / "bucket"
     written = topic.fill(1500)
@@ -282,7 +284,7 @@ def test_nothing_is_committed_to_a_directory_that_is_no_longer_mounted(rig: Rig,
     assert topic.keys() == written
 
 
-def test_a_broker_without_the_url_fails_the_health_check(rig: Rig) -> None:
+def test_a_broker_without_the_bucket_url_fails_the_health_check(rig: Rig) -> None:
     site = rig.start(brokers=1)
     topic = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1])
     topic.fill(1500)
@@ -293,7 +295,7 @@ def test_a_broker_without_the_url_fails_the_health_check(rig: Rig) -> None:
     assert "ottla.remote.storage.url" in site.health()
 
 
-def test_an_erasure_deadline_that_needs_uploads_fails_the_health_check(rig: Rig) -> None:
+def test_the_health_check_fails_if_disabled_uploads_make_max_compaction_lag_impossible(rig: Rig) -> None:
     site = rig.start(brokers=1)
     topic = Topic(site, TIERED | {"cleanup.policy": "compact", "max.compaction.lag.ms": "2000"})
     topic.fill(1500)

@@ -49,7 +49,7 @@ def _alter(topic: Topic, key: str, value: str | None) -> set[int]:
 @on(DIRECTORY, *SERVERS)
 @pytest.mark.config("remote.storage.enable")
 @pytest.mark.config("local.retention.bytes")
-def test_records_and_offsets_are_found_on_both_sides_of_the_seam(site: Site, topic: Topic) -> None:
+def test_fetches_and_offset_lookups_work_across_remote_and_local_segments(site: Site, topic: Topic) -> None:
     then = int(time.time() * 1000) - 60_000
     assert topic.offset(LATEST_TIERED) == -1
     written = topic.fill(1200, time=then) + topic.fill(1, time=then + 2000) + topic.fill(2300, time=then + 1000)
@@ -81,7 +81,7 @@ def test_read_committed_hides_aborted_records_in_both_tiers(site: Site, topic: T
     assert [message.key().decode() for message in librdkafka.read(site.bootstrap, topic.topic)] == committed
 
 
-def test_a_share_group_reads_across_the_seam(topic: Topic) -> None:
+def test_a_share_group_reads_across_remote_and_local_segments(topic: Topic) -> None:
     written = topic.fill(2500)
     topic.settle()
     member, delivered = Member(Queue(topic)), []
@@ -104,7 +104,7 @@ def test_a_dead_letter_is_copied_from_the_bucket(site: Site, topic: Topic) -> No
 
 
 @pytest.mark.parametrize("limit", [{"retention.ms": str(_HOUR_MS)}, {"retention.bytes": str(3 << 20)}], ids=min)
-def test_retention_limits_the_whole_log(rig: Rig, site: Site, limit: dict[str, str]) -> None:
+def test_retention_applies_to_remote_and_local_segments_together(rig: Rig, site: Site, limit: dict[str, str]) -> None:
     now = int(time.time() * 1000)
     topic = Topic(site, TIERED | {"retention.ms": str(2 * now)})
     written = topic.fill(2500, time=now - 2 * _HOUR_MS)
@@ -138,7 +138,7 @@ def test_deleted_records_stay_deleted_under_a_new_leader_and_after_a_restart(sit
 
 
 @pytest.mark.config("remote.log.copy.disable")
-def test_disabling_the_copy_keeps_the_bucket_readable(site: Site, topic: Topic) -> None:
+def test_tiered_records_stay_readable_with_remote_log_copy_disable(site: Site, topic: Topic) -> None:
     written = topic.fill(2500)
     seam = topic.settle()
     topic.configure({"remote.log.copy.disable": "true", "local.retention.bytes": "-2"})
@@ -149,7 +149,9 @@ def test_disabling_the_copy_keeps_the_bucket_readable(site: Site, topic: Topic) 
 
 
 @pytest.mark.config("remote.log.delete.on.disable")
-def test_turning_tiering_off_needs_consent_and_deletes_the_remote_part(rig: Rig, topic: Topic) -> None:
+def test_disabling_tiering_needs_remote_log_delete_on_disable_and_deletes_remote_segments(
+    rig: Rig, topic: Topic
+) -> None:
     written = topic.fill(2500)
     seam = topic.settle()
     assert topic.objects(rig.store, ".segment")
@@ -162,7 +164,7 @@ def test_turning_tiering_off_needs_consent_and_deletes_the_remote_part(rig: Rig,
     assert topic.keys() == written[seam:]
 
 
-def test_local_retention_cannot_exceed_the_whole(site: Site) -> None:
+def test_local_retention_cannot_exceed_total_retention(site: Site) -> None:
     topic = Topic(site, TIERED | {"retention.ms": str(_HOUR_MS), "retention.bytes": str(1 << 30)})
     for key in ("local.retention.ms", "local.retention.bytes"):
         for value in (str(1 << 31), "-1"):
@@ -204,7 +206,7 @@ def test_compaction_erases_values_from_the_bucket(rig: Rig, site: Site) -> None:
 
 
 @on(DIRECTORY, *SERVERS)
-def test_a_topics_objects_last_until_it_is_purged(rig: Rig, site: Site) -> None:
+def test_the_objects_of_a_soft_deleted_topic_stay_until_it_is_purged(rig: Rig, site: Site) -> None:
     topic, other = (Topic(site, TIERED | {"file.delete.delay.ms": str(_HOUR_MS)}) for _ in range(2))
     written, kept = topic.fill(2500), other.fill(2500)
     topic.settle()
@@ -222,7 +224,7 @@ def test_a_topics_objects_last_until_it_is_purged(rig: Rig, site: Site) -> None:
 
 
 @pytest.mark.config("local.retention.ms")
-def test_local_retention_closes_the_first_segment_of_a_quiet_topic(site: Site) -> None:
+def test_local_retention_rolls_the_first_segment_of_an_idle_topic(site: Site) -> None:
     topic = Topic(site, {"remote.storage.enable": "true", "local.retention.ms": "1"})
     keys = topic.fill(10, time=int(time.time() * 1000))
     until("the upload", lambda: topic.offset(EARLIEST_LOCAL) == 10)
@@ -231,7 +233,7 @@ def test_local_retention_closes_the_first_segment_of_a_quiet_topic(site: Site) -
     assert ([it[0]["offset"] for it in found], topic.keys()) == ([10, 9], keys)
 
 
-def test_a_timestamp_in_the_future_keeps_no_segment_on_the_brokers(rig: Rig) -> None:
+def test_a_timestamp_in_the_future_does_not_block_local_retention(rig: Rig) -> None:
     config = {"remote.storage.enable": "true", "local.retention.ms": "1"}
     config["message.timestamp.after.max.ms"] = str(1 << 62)
     topic = Topic(rig.start(brokers=1), PLAIN | config)

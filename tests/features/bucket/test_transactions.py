@@ -30,7 +30,9 @@ _FENCED = (Code.PRODUCER_FENCED, Code.INVALID_PRODUCER_EPOCH, Code.INVALID_PRODU
 @on(*SERVERS)
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("rounds", [3, pytest.param(20, marks=pytest.mark.long)])
-def test_transfers_are_exact_after_every_restore(rig: Rig, apps: Applications, rounds: int) -> None:
+def test_transactional_transfers_are_whole_or_absent_after_every_restore(
+    rig: Rig, apps: Applications, rounds: int
+) -> None:
     site = rig.start(BACKUP)
     tiered = {"remote.storage.enable": "true", "segment.ms": "1000", "local.retention.ms": "1000"}
     for name, config in {ORDERS: {}, DEBITS: tiered, CREDITS: {}}.items():
@@ -96,7 +98,7 @@ def test_an_exactly_once_streams_count_is_exact_after_a_restore(rig: Rig, apps: 
 
 
 @pytest.mark.parametrize("versions", [V1, V2], ids=["v1", "v2"])
-def test_old_producers_are_fenced_and_no_producer_id_is_reused(rig: Rig, versions: Versions) -> None:
+def test_after_a_restore_old_producers_are_fenced_and_no_producer_id_is_reused(rig: Rig, versions: Versions) -> None:
     site = rig.start(BACKUP)
     topic = Topic(site, PLAIN)
     group, idle, busy = GroupOffset(topic), Producer(site, versions).start(), Producer(site, versions).start()

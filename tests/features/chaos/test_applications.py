@@ -49,7 +49,9 @@ def _failures(client: dict[str, Any]) -> dict[str, str]:
 
 
 @_LANGUAGES
-def test_a_correct_application_survives_what_breaks_the_others(binary: Path, workspace: Path, language: str) -> None:
+def test_a_correct_sample_application_survives_the_faults_that_break_the_buggy_ones(
+    binary: Path, workspace: Path, language: str
+) -> None:
     scenario = _ISOLATION + _LOST_ACKNOWLEDGEMENTS + "kill coordinator for 1s\n"
     clients = _run(binary, workspace, scenario, _sample(language, "correct"), 0)
     assert clients["checkout"]["roles"] == ["producer, acks=all, idempotent"]
@@ -77,13 +79,13 @@ def test_retries_without_idempotence_store_records_twice(binary: Path, workspace
     assert "enable.idempotence=true" in failures["duplicated"] and "lost" not in failures
 
 
-def test_a_commit_past_undelivered_records_fails_the_run(binary: Path, workspace: Path) -> None:
+def test_committing_offsets_of_undelivered_records_fails_the_chaos_run(binary: Path, workspace: Path) -> None:
     clients = _run(binary, workspace, "delay leader:orders:0 for 3s by 20ms\n", [*_MISTAKES, "skip"], 1)
     assert list(_failures(clients["app"])) == ["skipped"]
 
 
 @pytest.mark.parametrize(("mode", "failures"), [("open", []), ("hang", ["hanging-transaction"])])
-def test_an_open_transaction_fails_the_run_only_if_it_hangs(
+def test_an_open_transaction_fails_the_chaos_run_only_if_it_hangs(
     binary: Path, workspace: Path, mode: str, failures: list[str]
 ) -> None:
     clients = _run(binary, workspace, "wait 5s\nkill leader:orders:0 for 1s\n", [*_MISTAKES, mode], len(failures))

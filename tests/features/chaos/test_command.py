@@ -72,7 +72,7 @@ def _nodes(directory: Path) -> dict[int, str]:
     return found
 
 
-def test_a_short_run_passes_and_leaves_only_its_report(binary: Path, workspace: Path) -> None:
+def test_a_short_chaos_run_passes_and_leaves_no_file_but_its_report(binary: Path, workspace: Path) -> None:
     with _chaos(binary, workspace, "--seed", "5", "--faults", "kill:leader", "--hold", "1s", "-d", "1s") as process:
         outcome = _outcome(process, 0)
     (fault,) = outcome["faults"]
@@ -92,7 +92,7 @@ def test_a_short_run_passes_and_leaves_only_its_report(binary: Path, workspace: 
     ("wipe 1 for 1s", ("--compose", "compose.yml", "--project-name", "test"), "confirm with --yes"),
     ("wipe 1 for 1s", ("--compose", "compose.yml", "--yes"), "a wipe needs --project-name"),
 ], ids=["two-wipes", "no-fsync", "syntax", "unconfirmed-wipe", "unnamed-project"])
-def test_a_scenario_is_refused_before_anything_starts(
+def test_an_invalid_chaos_scenario_is_refused_before_any_node_starts(
     binary: Path, workspace: Path, scenario: str, arguments: tuple[str, ...], message: str
 ) -> None:
     # No node could start from this binary.
@@ -102,7 +102,7 @@ def test_a_scenario_is_refused_before_anything_starts(
     assert (process.returncode, out) == (2, "") and message in err, err
 
 
-def test_an_override_that_the_nodes_would_ignore_is_refused(binary: Path, workspace: Path) -> None:
+def test_a_config_override_that_the_nodes_would_ignore_is_refused(binary: Path, workspace: Path) -> None:
     with _chaos(binary, workspace, "--override=min.insync.replica=1", "--binary=/missing") as process:
         _, err = process.communicate()
     assert process.returncode == 2 and "min.insync.replicas" in err, err
@@ -110,7 +110,7 @@ def test_an_override_that_the_nodes_would_ignore_is_refused(binary: Path, worksp
 
 @pytest.mark.full
 @pytest.mark.isolated("mount")
-def test_a_small_disk_is_refused(binary: Path, workspace: Path) -> None:
+def test_a_chaos_run_is_refused_on_a_disk_with_too_little_space(binary: Path, workspace: Path) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=40m", "tmpfs", workspace], check=True)
     try:
         with _chaos(binary, workspace, "--binary=/missing") as process:
@@ -121,7 +121,9 @@ def test_a_small_disk_is_refused(binary: Path, workspace: Path) -> None:
 
 
 @pytest.mark.full
-def test_a_run_under_nohup_outlives_its_terminal_and_names_the_faults_it_missed(binary: Path, workspace: Path) -> None:
+def test_a_chaos_run_under_nohup_ignores_sighup_and_lists_the_faults_that_it_did_not_try(
+    binary: Path, workspace: Path
+) -> None:
     def nohup() -> None:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
 
@@ -134,7 +136,7 @@ def test_a_run_under_nohup_outlives_its_terminal_and_names_the_faults_it_missed(
 
 
 @pytest.mark.full
-def test_a_killed_run_ends_a_descendant_in_another_process_group(binary: Path, workspace: Path) -> None:
+def test_killing_a_chaos_run_also_ends_descendants_in_other_process_groups(binary: Path, workspace: Path) -> None:
     # The run looks for new groups twice a second.
     script = "setsid sh -c 'sleep 2; echo descendant $$; exec sleep 600' & wait"
     with _chaos(binary, workspace, "--show-output", "--", "sh", "-c", script) as process:
@@ -165,7 +167,7 @@ def test_every_fault_takes_effect_without_root(binary: Path) -> None:
 
 
 @pytest.mark.full
-def test_a_wipe_is_refused_when_a_topic_has_one_replica(binary: Path, workspace: Path) -> None:
+def test_the_disk_wipe_fault_is_refused_if_a_topic_has_one_replica(binary: Path, workspace: Path) -> None:
     override = "--override=offsets.topic.replication.factor=1"
     with _chaos(binary, workspace, override, scenario="wait 5s\nwipe 1 for 1s") as process:
         outcome = _outcome(process, 2)
@@ -173,14 +175,14 @@ def test_a_wipe_is_refused_when_a_topic_has_one_replica(binary: Path, workspace:
 
 
 @pytest.mark.full
-def test_wiping_all_nodes_fails_the_run(binary: Path, workspace: Path) -> None:
+def test_wiping_the_disks_of_all_nodes_fails_the_chaos_run(binary: Path, workspace: Path) -> None:
     with _chaos(binary, workspace, "--unsafe", scenario="wipe all for 1s") as process:
         outcome = _outcome(process, 1)
     assert (Path(outcome["directory"]) / "node-1.log").is_file()
 
 
 @pytest.mark.full
-def test_a_node_that_exits_by_itself_fails_the_run(binary: Path, workspace: Path) -> None:
+def test_a_node_that_exits_by_itself_fails_the_chaos_run(binary: Path, workspace: Path) -> None:
     with _chaos(binary, workspace, scenario="delay 1 for 5s") as process:
         _wait_for(process, "node 1 has a slow network")
         (pid,) = (pid for pid, line in _nodes(workspace).items() if "/node-2/" in line)
@@ -190,7 +192,7 @@ def test_a_node_that_exits_by_itself_fails_the_run(binary: Path, workspace: Path
 
 
 @pytest.mark.full
-def test_an_interrupt_heals_and_reports(binary: Path, workspace: Path) -> None:
+def test_an_interrupted_chaos_run_removes_its_faults_and_writes_its_report(binary: Path, workspace: Path) -> None:
     with _chaos(binary, workspace, scenario="freeze leader for 1h", start_new_session=True) as process:
         _wait_for(process, "is frozen")
         os.killpg(process.pid, signal.SIGINT)
@@ -200,7 +202,7 @@ def test_an_interrupt_heals_and_reports(binary: Path, workspace: Path) -> None:
 
 
 @pytest.mark.full
-def test_the_exit_code_survives_closed_outputs(binary: Path, workspace: Path) -> None:
+def test_the_exit_code_is_correct_even_if_stdout_and_stderr_are_closed(binary: Path, workspace: Path) -> None:
     with _chaos(binary, workspace, scenario="kill 1 for 1s") as process:
         assert process.stdout and process.stderr
         process.stdout.close()
@@ -210,7 +212,9 @@ def test_the_exit_code_survives_closed_outputs(binary: Path, workspace: Path) ->
 
 @pytest.mark.full
 @pytest.mark.parametrize(("status", "code"), [(0, 2), (3, 1)])
-def test_a_command_without_traffic_does_not_pass(binary: Path, workspace: Path, status: int, code: int) -> None:
+def test_a_chaos_run_does_not_pass_if_the_application_sends_no_traffic(
+    binary: Path, workspace: Path, status: int, code: int
+) -> None:
     with _chaos(binary, workspace, "--", "sh", "-c", f"echo ${{OTTLA_BOOTSTRAP:?}}; exit {status}") as process:
         outcome = _outcome(process, code)
     assert "no client produced or fetched" in outcome["gaps"][0]

@@ -35,7 +35,9 @@ def test_the_short_help_fits_on_one_screen(binary: Path) -> None:
 
 @pytest.mark.full
 @pytest.mark.timeout(600)
-def test_the_printed_command_shrinks_a_failure_to_its_one_fault(binary: Path, workspace: Path) -> None:
+def test_the_suggested_shrink_command_reduces_a_failing_run_to_the_fault_that_matters(
+    binary: Path, workspace: Path
+) -> None:
     (workspace / "faults.txt").write_text("kill app for 1s\ndelay 1 for 1s")
     (workspace / "ottla-chaos.scenario").write_text("# of another test")
     first = _fail(workspace, binary, "chaos", *_AUDITED, "--reset=echo >>resets", "--", *_LEDGER)
@@ -51,7 +53,9 @@ def test_the_printed_command_shrinks_a_failure_to_its_one_fault(binary: Path, wo
 
 
 @pytest.mark.full
-def test_without_a_reset_a_failure_without_faults_keeps_the_first_run(binary: Path, workspace: Path) -> None:
+def test_shrinking_without_a_reset_command_keeps_the_original_run_if_no_fault_is_needed(
+    binary: Path, workspace: Path
+) -> None:
     (workspace / "faults.txt").write_text("wait 100ms\ndelay 1 for 500ms")
     options = ["--feed=orders", "--check=false", "--scenario=faults.txt", "--shrink"]
     text = _fail(workspace, binary, "chaos", *options, "--", *_LEDGER)
@@ -59,7 +63,9 @@ def test_without_a_reset_a_failure_without_faults_keeps_the_first_run(binary: Pa
 
 
 @pytest.mark.full
-def test_the_report_has_the_output_and_a_lane_that_zooms(binary: Path, workspace: Path, browser: Browser) -> None:
+def test_the_html_report_has_the_applications_output_and_a_zoomable_timeline(
+    binary: Path, workspace: Path, browser: Browser
+) -> None:
     (workspace / "faults.txt").write_text("kill app:before-commit for 1s\nwait 5s")
     greeting = "</pre><script>hello"
     text = _fail(workspace, binary, "chaos", *_AUDITED, "--", "sh", "-c", 'echo "$0"; exec "$@"', greeting, *_LEDGER)

@@ -84,7 +84,7 @@ def test_a_power_loss_covers_every_log_directory(binary: Path, workspace: Path) 
 
 
 @pytest.mark.full
-def test_one_log_directory_fails_fills_up_and_hangs(binary: Path, workspace: Path) -> None:
+def test_chaos_can_fail_fill_and_hang_a_single_log_directory(binary: Path, workspace: Path) -> None:
     faults = ["full-disk 1 for 5s", "hung-disk leader for 7s", "io-error controller for 4s", "power all for 100ms"]
     report = run(binary, workspace, "\n".join(faults), "--log-dirs=2")
     assert (report["verdict"], len(report["faults"])) == ("passed", len(faults)), report
@@ -92,7 +92,9 @@ def test_one_log_directory_fails_fills_up_and_hangs(binary: Path, workspace: Pat
 
 @pytest.mark.full
 @pytest.mark.timeout(LIMIT_S)
-def test_writes_are_checked_while_one_node_is_half_alive(binary: Path, workspace: Path) -> None:
+def test_chaos_checks_that_writes_continue_while_one_node_is_slow_or_partly_unreachable(
+    binary: Path, workspace: Path
+) -> None:
     faults = ["slow-disk controller for 5s", "block-in controller for 5s", "hung-disk controller for 5s"]
     faults += ["block-out controller for 5s", "block-port 1 for 5s", "stutter 2 for 5s by 400ms"]
     report = run(binary, workspace, "\n".join(faults))
@@ -102,7 +104,7 @@ def test_writes_are_checked_while_one_node_is_half_alive(binary: Path, workspace
 
 
 @pytest.mark.full
-def test_a_partition_without_writes_during_a_fault_fails_the_cluster(binary: Path, workspace: Path) -> None:
+def test_a_chaos_run_fails_if_a_partition_accepts_no_writes_during_a_fault(binary: Path, workspace: Path) -> None:
     """The test stops a second node behind the back of the run, for as long as the run's own fault lasts."""
     with started(binary, workspace, "wait 100ms\nfreeze 2 for 5s") as process:
         until("a frozen node", LIMIT_S, lambda: "T" in map(process_state, children(process.pid)))
@@ -119,7 +121,7 @@ def test_a_partition_without_writes_during_a_fault_fails_the_cluster(binary: Pat
 
 
 @pytest.mark.full
-def test_nodes_die_with_a_killed_run_even_when_frozen(binary: Path, workspace: Path) -> None:
+def test_killing_a_chaos_run_also_kills_its_frozen_nodes(binary: Path, workspace: Path) -> None:
     with started(binary, workspace, "wait 100ms\nfreeze 2 for 1h") as process:
         until("a frozen node", LIMIT_S, lambda: "T" in map(process_state, children(process.pid)))
         nodes = children(process.pid)
@@ -133,7 +135,7 @@ def test_nodes_die_with_a_killed_run_even_when_frozen(binary: Path, workspace: P
                 os.kill(node, signal.SIGKILL)
 
 
-def test_a_server_refuses_the_switch_of_a_test_node_from_anyone_else(binary: Path, workspace: Path) -> None:
+def test_a_server_refuses_ottla_chaos_node_unless_ottla_chaos_started_it(binary: Path, workspace: Path) -> None:
     settings = ["listeners=PLAINTEXT://127.0.0.1:0", "http.listener=", f"log.dirs={workspace}/data"]
     command = [str(binary), "server", *(f"--override={setting}" for setting in settings)]
     variables = {"OTTLA_CHAOS_NODE": "true"}
@@ -141,7 +143,7 @@ def test_a_server_refuses_the_switch_of_a_test_node_from_anyone_else(binary: Pat
     assert (done.returncode, "only for the nodes" in done.stderr) == (2, True), done.stderr
 
 
-def test_a_compose_node_on_a_volume_in_memory_is_not_killed(binary: Path, workspace: Path) -> None:
+def test_chaos_does_not_kill_a_compose_node_whose_volume_is_in_memory(binary: Path, workspace: Path) -> None:
     file, docker = workspace / "compose.yml", workspace / "docker"
     labels = {"com.docker.compose.project": workspace.name, "com.docker.compose.project.config_files": str(file)}
     container = {

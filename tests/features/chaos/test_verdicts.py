@@ -57,7 +57,7 @@ def _status(outcome: dict[str, Any], claim: str) -> str:
 
 
 @pytest.mark.quick
-def test_a_commit_ahead_of_the_output_ends_the_run_and_its_story_is_told(run: Run) -> None:
+def test_an_offset_commit_before_the_output_is_written_fails_the_run_with_an_explanation(run: Run) -> None:
     options = ["--feed=orders", "--expect=orders:invoices:at-least-once:key,json=id"]
     outcome = run(_FAILED, "kill app:after-commit for 1s\n" + f"{_MILD}\n" * 30, options, *_INVOICES)
     missing = _failures(outcome)["missing"]
@@ -68,7 +68,7 @@ def test_a_commit_ahead_of_the_output_ends_the_run_and_its_story_is_told(run: Ru
 
 
 @pytest.mark.parametrize("mode", ["one-until-sigterm", "one-in-a-file", "one-in-a-topic", "every-tenth"])
-def test_an_output_that_is_only_late_does_not_end_the_run(run: Run, mode: str) -> None:
+def test_late_output_of_the_application_does_not_end_the_chaos_run(run: Run, mode: str) -> None:
     outcome = run(_PASSED, _MILD, [*_EXACTLY_ONCE, "--topic=retries"], *_PIPELINE, mode)
     assert _status(outcome, "keeps its order") == "not_checked", "no key of the generated orders repeats"
 
@@ -106,7 +106,9 @@ def test_a_correct_application_survives_every_fault_over_tls_and_sasl(run: Run) 
                  marks=pytest.mark.timed),
     ("none", "error app", ["--check=exit 1"], {"check-failed"}),
 ])
-def test_a_fault_exposes_its_bug(run: Run, bug: str, fault: str, options: list[str], kinds: set[str]) -> None:
+def test_each_fault_exposes_the_matching_bug_of_a_sample_application(
+    run: Run, bug: str, fault: str, options: list[str], kinds: set[str]
+) -> None:
     outcome = run(_FAILED, f"{fault} for 2s", [*_EXACTLY_ONCE, *options], *_RELAY, bug)
     assert set(_failures(outcome)) == kinds
     advice = outcome["findings"][0]["advice"]
@@ -123,7 +125,7 @@ def test_a_fault_exposes_the_bug_of_a_consumer_without_output(run: Run, bug: str
     assert list(_failures(run(_FAILED, f"{fault} for 2s", _AUDITED, *_TIMER, bug))) == [kind]
 
 
-def test_a_rejected_write_exposes_an_unchecked_send(run: Run) -> None:
+def test_a_rejected_write_exposes_an_application_that_ignores_send_errors(run: Run) -> None:
     options = ["--feed=orders", "--expect=orders:invoices:at-least-once"]
     outcome = run(_FAILED, "reject app for 1s", options, sys.executable, SOURCES / "unchecked_delivery.py")
     assert list(_failures(outcome)) == ["missing"]
@@ -145,32 +147,34 @@ def test_a_child_process_that_exits_in_an_outage_fails_the_run(run: Run) -> None
 
 
 @pytest.mark.timed
-def test_a_producer_that_never_resumes_is_not_cured_by_a_restart(run: Run) -> None:
+def test_a_stuck_producer_fails_the_chaos_run_even_if_a_later_restart_revives_it(run: Run) -> None:
     command = (sys.executable, Path(__file__).with_name("mistakes.py"), "give-up")
     outcome = run(_FAILED, "kill all for 6s\nkill app for 1s", ["--topic=orders", "--drain-timeout=5s"], *command)
     assert "app has written nothing since" in _failures(outcome)["stuck"]["description"]
 
 
 @pytest.mark.timed
-def test_an_application_that_ignores_sigterm_fails(run: Run) -> None:
+def test_an_application_that_ignores_sigterm_fails_the_chaos_run(run: Run) -> None:
     outcome = run(_FAILED, _MILD, ["--feed=orders"], "sh", "-c", 'trap "" TERM; exec "$@"', "sh", *_RELAY)
     assert list(_failures(outcome)) == ["unstoppable"]
     assert _status(outcome, "each input has its output") == "not_checked"
 
 
 @pytest.mark.parametrize(("bug", "code"), [("none", _PASSED), ("commits-outside", _FAILED), ("uses-the-clock", 2)])
-def test_a_baseline_needs_no_rule(run: Run, workspace: Path, bug: str, code: int) -> None:
+def test_the_baseline_option_compares_the_output_with_a_run_without_faults(
+    run: Run, workspace: Path, bug: str, code: int
+) -> None:
     (workspace / "input").write_text("".join(f"key-{number % 7}\torder {number}\n" for number in range(2000)))
     outcome = run(code, "kill app for 1s", ["--feed=orders=input", "--topic=invoices", "--baseline"], *_RELAY, bug)
     assert any("two runs without faults already differ" in gap for gap in outcome["gaps"]) == (code == _NO_VERDICT)
 
 
-def test_a_field_is_followed_through_avro(run: Run) -> None:
+def test_input_and_output_records_are_matched_by_an_avro_field(run: Run) -> None:
     options = ["--feed=orders", "--expect=orders:invoices:exactly-once:header=id,json=id", "--schema-registry"]
     run(_PASSED, _MILD, options, *_RELAY)
 
 
-def test_a_check_that_checks_nothing_gives_no_verdict(run: Run) -> None:
+def test_a_chaos_run_has_no_verdict_if_its_checks_match_nothing_or_cannot_run(run: Run) -> None:
     options = ["--feed=orders", "--expect=orders:invoice:exactly-once", "--check=./missing"]
     unmatched, unrun = run(_NO_VERDICT, _MILD, options, *_RELAY)["gaps"]
     assert "matches nothing" in unmatched and "could not run" in unrun
@@ -191,7 +195,7 @@ def test_a_wrong_option_is_refused(run: Run, options: list[str], message: str) -
     assert message in run(_NO_VERDICT, None, [*options, "--binary=/missing"], "true")
 
 
-def test_several_seeds_give_junit_xml(run: Run, workspace: Path) -> None:
+def test_a_chaos_run_with_several_seeds_writes_a_junit_xml_report(run: Run, workspace: Path) -> None:
     options = ["--feed=orders", "--seeds=2", "--faults=lost-ack", "-d1s", "--check=mkdir '<once>'"]
     assert [outcome["verdict"] for outcome in run(_FAILED, None, options, *_RELAY)] == ["passed", "failed"]
     cases = ElementTree.parse(workspace / "ottla-chaos.xml").iter("testcase")
@@ -200,7 +204,7 @@ def test_several_seeds_give_junit_xml(run: Run, workspace: Path) -> None:
 
 @pytest.mark.quick
 @pytest.mark.parametrize(("options", "report"), [([], "ottla-chaos.html"), (["--seeds=2"], "ottla-chaos.xml")])
-def test_a_run_that_does_not_finish_leaves_no_earlier_report(
+def test_an_unfinished_chaos_run_does_not_leave_the_report_of_an_earlier_run(
     binary: Path, workspace: Path, options: list[str], report: str
 ) -> None:
     (workspace / report).write_text("PASSED")
@@ -209,7 +213,7 @@ def test_a_run_that_does_not_finish_leaves_no_earlier_report(
     assert "PASSED" not in text and "the run did not finish" in text
 
 
-def test_a_served_cluster_needs_its_token_and_ends_with_its_input(binary: Path, workspace: Path) -> None:
+def test_chaos_serve_requires_its_token_and_exits_when_stdin_closes(binary: Path, workspace: Path) -> None:
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen([binary, "chaos", "--serve"], cwd=workspace, **pipes) as process:
         ready = json.loads(process.stdout.readline())
@@ -228,7 +232,7 @@ def test_the_java_example_passes(binary: Path, workspace: Path) -> None:
 
 @pytest.mark.docker
 @pytest.mark.timeout(1500)
-def test_a_compose_service_is_tested_and_then_runs_again(run: Run, binary: Path, workspace: Path) -> None:
+def test_a_compose_service_runs_again_after_a_chaos_run_has_tested_it(run: Run, binary: Path, workspace: Path) -> None:
     containers.build_image(binary)
     # The pipe is the bug: the consumer commits what the producer has not sent.
     script = "trap exit TERM; ottla consume orders -g app --from-beginning -b $$B | ottla produce invoices -b $$B &wait"

@@ -16,7 +16,7 @@ _SHORT = ("--duration", "2s", "--warm-up", "500ms", "--record-bytes", 100)
 
 @pytest.mark.full
 @pytest.mark.alone
-def test_every_workload_is_measured_and_leaves_nothing_behind(cli: Cli) -> None:
+def test_every_bench_workload_is_measured_and_deletes_its_topics(cli: Cli) -> None:
     # A new Kafka cluster can take longer than a whole run to acknowledge its first record.
     cli.fill(cli.topic("warm"), 100)
     with tempfile.TemporaryDirectory() as directory:
@@ -39,7 +39,7 @@ def test_every_workload_is_measured_and_leaves_nothing_behind(cli: Cli) -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("acks", ["all", "0"])
-def test_replay_writes_whole_batches_to_every_partition(cli: Cli, acks: str) -> None:
+def test_bench_replay_writes_whole_batches_to_every_partition(cli: Cli, acks: str) -> None:
     topic = cli.topic("replay", partitions=6)
     report = cli.json(
         "bench", "replay", "--topic", topic, *_SHORT, "--clients", 3, "--batch-bytes", 1000, "--rate", 1000, "-a", acks
@@ -51,7 +51,7 @@ def test_replay_writes_whole_batches_to_every_partition(cli: Cli, acks: str) -> 
 
 
 @pytest.mark.full
-def test_replay_spreads_a_request_over_partitions(cli: Cli) -> None:
+def test_bench_replay_spreads_a_request_over_partitions(cli: Cli) -> None:
     options = [*_SHORT, "--partitions", 12, "--batch-bytes", 0, "--rate", 300]
     report = cli.json("bench", "replay", *options, "--request-partitions", 3)
     equal((report["failed"], report["records"] % 3), (0, 0), "failed records, and those outside whole requests")
@@ -60,12 +60,12 @@ def test_replay_spreads_a_request_over_partitions(cli: Cli) -> None:
 
 
 @pytest.mark.full
-def test_replay_reports_an_error_code(cli: Cli) -> None:
+def test_bench_replay_reports_an_error_code(cli: Cli) -> None:
     done = cli.run("bench replay", *_SHORT, "--rate", 1000, "--config", "max.message.bytes=1000", code=1)
     contains(done.err, ["records failed", "MESSAGE_TOO_LARGE"], "a batch over the topic's limit")
 
 
 @pytest.mark.full
-def test_replay_explains_why_a_compacted_topic_refuses_it(cli: Cli) -> None:
+def test_bench_replay_explains_why_a_compacted_topic_rejects_its_batches(cli: Cli) -> None:
     done = cli.run("bench replay", *_SHORT, "--rate", 1000, "--config", "cleanup.policy=compact", code=1)
     contains(done.err, ["INVALID_RECORD", "no key"], "records without a key")

@@ -9,7 +9,7 @@ from harness.cluster import Cluster
 pytestmark = pytest.mark.targets("kafka")
 
 
-def test_brokers_and_the_id_are_shown(cli: Cli, shared_cluster: Cluster) -> None:
+def test_the_brokers_and_the_cluster_id_are_shown(cli: Cli, shared_cluster: Cluster) -> None:
     described = cli.json("cluster describe")
     equal([broker["id"] for broker in described["brokers"]], list(shared_cluster.broker_ids), "brokers")
     addresses = {f"{broker['host']}:{broker['port']}" for broker in described["brokers"]}
@@ -43,7 +43,7 @@ def test_log_dirs_lists_partitions_and_sizes(cli: Cli, shared_cluster: Cluster) 
     cli.run("cluster log-dirs --broker", 99, code=3)
 
 
-def test_requests_are_listed_with_their_versions(cli: Cli, shared_cluster: Cluster) -> None:
+def test_supported_apis_are_listed_with_their_versions(cli: Cli, shared_cluster: Cluster) -> None:
     served = cli.json("cluster api-versions")
     equal({one["broker"] for one in served}, set(shared_cluster.broker_ids), "brokers")
     for one in served:

@@ -14,7 +14,7 @@ from harness.names import unique
 pytestmark = pytest.mark.targets("kafka")
 
 
-def test_everything_up_to_the_end_is_read_once(cli: Cli) -> None:
+def test_consume_until_end_reads_every_record_once(cli: Cli) -> None:
     topic = cli.topic("all")
     lines = cli.fill(topic, 2000)
     equal(sorted(cli.lines(topic)), sorted(lines), "lines")
@@ -22,7 +22,7 @@ def test_everything_up_to_the_end_is_read_once(cli: Cli) -> None:
     cli.run("consume", unique("none"), "--until-end", code=3)
 
 
-def test_start_position_options(cli: Cli) -> None:
+def test_consume_starts_at_the_chosen_offset_or_time(cli: Cli) -> None:
     topic = cli.topic("from", 1)
     cli.fill(topic, 10)
     cases = {
@@ -41,7 +41,7 @@ def test_start_position_options(cli: Cli) -> None:
     contains(done.err, ["out of range", "ottla topic offsets"], str(done))
 
 
-def test_partitions_are_chosen(cli: Cli) -> None:
+def test_consume_reads_only_the_chosen_partitions(cli: Cli) -> None:
     topic = cli.topic("parts")
     for partition in range(3):
         cli.run("produce", topic, "-p", partition, stdin=f"in {partition}\n")
@@ -49,7 +49,7 @@ def test_partitions_are_chosen(cli: Cli) -> None:
     cli.run("consume", topic, "-p", 3, "--until-end", code=3)
 
 
-def test_output_format_options(cli: Cli) -> None:
+def test_consume_prints_records_in_the_chosen_format(cli: Cli) -> None:
     topic = cli.topic("print", 1)
     cli.run("produce", topic, "-K", ":", "-H", "a=1", "--null", "-", stdin="k:v\n-:-\n")
     equal(cli.lines(topic, "-o", "key-value", "-k", "=", "--null", "nothing"), ["k=v", "nothing=nothing"], "pairs")

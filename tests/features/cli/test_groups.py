@@ -41,7 +41,7 @@ def test_groups_are_listed_and_described_with_their_lag(cli: Cli) -> None:
     cli.run("group describe", unique("none"), code=3)
 
 
-def test_a_partial_lag_is_not_a_total(cli: Cli) -> None:
+def test_total_lag_is_shown_as_unknown_if_a_partition_has_no_committed_offset(cli: Cli) -> None:
     topic, group = _group(cli)
     cli.fill(topic, 5)
     cli.run("topic alter", topic, "--partitions", 3)
@@ -78,7 +78,7 @@ def test_members_are_shown_and_removed(cli: Cli) -> None:
         running.communicate(timeout=15)
 
 
-def test_offsets_are_reset_in_every_way(cli: Cli) -> None:
+def test_offsets_are_reset_with_every_strategy(cli: Cli) -> None:
     topic, group = _group(cli, 20)
     reset = ("group", "reset-offsets", group)
     cases = {

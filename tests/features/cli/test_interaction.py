@@ -18,13 +18,13 @@ from harness.process import spawned
 from harness.waiting import until
 
 
-def test_a_deletion_without_a_terminal_needs_yes(cli: Cli) -> None:
+def test_a_deletion_without_a_terminal_needs_the_yes_option(cli: Cli) -> None:
     topic = cli.topic("unasked")
     for line in (f"topic delete-records {topic} --all", "group delete g", "topic delete __consumer_offsets"):
         contains(cli.run(*line.split(), stdin="y\n", code=2).err, ["--yes"], line)
 
 
-def test_templates_patterns_properties_and_units(cli: Cli) -> None:
+def test_commands_accept_format_templates_topic_patterns_client_properties_and_units(cli: Cli) -> None:
     topic = unique("short") + "x"
     cli.run("topic create", topic, "--partitions", 1, "--config", "retention.ms=7d")
     contains(cli.run("config describe", f"topic/{topic}").out, ["604800000"], "retention.ms")
@@ -36,7 +36,7 @@ def test_templates_patterns_properties_and_units(cli: Cli) -> None:
     contains(refused, ["linger.ms is not a connection setting"], "a property")
 
 
-def test_a_terminal_is_asked_before_a_deletion(cli: Cli) -> None:
+def test_a_deletion_at_a_terminal_asks_for_confirmation(cli: Cli) -> None:
     topic = cli.topic("asked")
     for answer, code in ((b"\n", 1), (b"y\n", 0)):
         ours, theirs = pty.openpty()
@@ -73,7 +73,7 @@ def test_commands_keep_their_timeouts_without_a_quorum(cluster: Cluster) -> None
             assert "in time" in done.err or "timed out" in done.err, str(done)
 
 
-def test_dev_prints_only_its_banner(binary: Path, tmp_path: Path) -> None:
+def test_ottla_dev_prints_only_its_banner(binary: Path, tmp_path: Path) -> None:
     port, log = free_block(11), tmp_path / "log"
     with spawned([binary, "dev", "--brokers=1", f"--port={port}", f"--http-port={port + 1}"], log):
         until("the banner", LIMIT_S, lambda: "Ctrl-C" in log.read_text())

@@ -46,7 +46,7 @@ def test_keys_headers_and_partitions_are_set(cli: Cli) -> None:
     cli.run("produce", topic, "--partition", 9, stdin="x\n", code=3)
 
 
-def test_every_acknowledgement_and_every_codec_works(cli: Cli) -> None:
+def test_produce_works_with_every_acks_setting_and_compression_codec(cli: Cli) -> None:
     topic = cli.topic("codecs", 1)
     lines = "".join(f"{'compressible ' * 20}{n}\n" for n in range(200))
     expected = 0
@@ -113,7 +113,7 @@ def test_an_interrupt_flushes_the_lines_read_so_far(cli: Cli) -> None:
     equal(cli.lines(topic), ["one", "two"], "lines typed are sent without waiting for more")
 
 
-def test_a_long_run_shows_its_progress_on_a_terminal_only(cli: Cli) -> None:
+def test_produce_shows_its_progress_only_on_a_terminal(cli: Cli) -> None:
     topic = cli.topic("bar", 1)
     ours, theirs = pty.openpty()
     running = cli.start("produce", topic, stdin=subprocess.PIPE, stderr=theirs)

@@ -96,7 +96,7 @@ def test_describe_partition_shows_each_replica(cli: Cli) -> None:
     cli.run("topic describe-partition", unique("none"), 0, code=3)
 
 
-def test_offsets_are_found_by_end_and_by_time(cli: Cli) -> None:
+def test_offsets_are_listed_for_the_log_ends_and_by_timestamp(cli: Cli) -> None:
     topic = cli.topic("offsets", 1)
     times = (1_600_000_000_000, 1_600_000_060_000, 1_600_000_120_000)
     records = "".join(json.dumps({"value": "v", "timestamp": time}) + "\n" for time in times)

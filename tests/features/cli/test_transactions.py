@@ -77,7 +77,7 @@ def test_an_open_transaction_can_be_found_and_aborted(cli: Cli) -> None:
 
 
 @pytest.mark.full
-def test_a_group_names_the_transaction_that_blocks_it(cli: Cli) -> None:
+def test_group_describe_names_the_open_transaction_that_blocks_the_group(cli: Cli) -> None:
     topic, name, group = cli.topic("blocked", 1), unique("stuck"), unique("group")
     cli.fill(topic, 2)
     cli.run("consume", topic, "--group", group, "--from-beginning", "--until-end")
@@ -89,7 +89,7 @@ def test_a_group_names_the_transaction_that_blocks_it(cli: Cli) -> None:
         contains(cli.run("group describe", group).out, [f"of {name} is open since", f"{topic}:0 at 2"], "the hint")
 
 
-def test_a_tracked_transaction_is_aborted_on_one_partition_only_by_force(cli: Cli) -> None:
+def test_aborting_a_live_transaction_on_one_partition_needs_the_force_option(cli: Cli) -> None:
     topic = cli.topic("forced")
     abort = ("transaction", "abort", "--partition", f"{topic}:0", "--start-offset")
     with open_transaction(cli, topic, unique("stuck")):
@@ -99,7 +99,7 @@ def test_a_tracked_transaction_is_aborted_on_one_partition_only_by_force(cli: Cl
         assert committed_lines(cli, topic) == []
 
 
-def test_misuse_is_reported(cli: Cli) -> None:
+def test_invalid_transaction_commands_are_reported(cli: Cli) -> None:
     produce = ("produce", cli.topic("misuse"), "--transactional-id")
     cli.run(*produce, "id", "--acks", 1, code=2)
     cli.run(*produce, "", code=2)

@@ -71,7 +71,7 @@ def test_invalid_arguments_are_usage_errors(cli: Cli) -> None:
         equal(done.out, "", f"{line}: standard output")
 
 
-def test_a_secured_address_needs_matching_settings(cli: Cli) -> None:
+def test_connecting_to_a_secured_listener_needs_matching_client_settings(cli: Cli) -> None:
     done = cli.run("topic list -b", "SASL_SSL://localhost:9093", code=2)
     contains(done.err, ["TLS", "SASL", "PLAINTEXT"], str(done))
 

@@ -39,13 +39,13 @@ def _example(binary: Path, name: str) -> Path:
     return path
 
 
-def test_every_part_works_without_faults(cluster: Cluster, binary: Path) -> None:
+def test_the_client_library_works_against_a_healthy_cluster(cluster: Cluster, binary: Path) -> None:
     subprocess.run([_example(binary, "live"), cluster.bootstrap], check=True)
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("fault", [_kill, Cluster.roll, _freeze], ids=["killed", "stopped", "frozen"])
-def test_no_delivery_fails_while_nodes_are(
+def test_no_delivery_fails_while_nodes_are_killed_paused_or_stopped(
     cluster: Cluster, binary: Path, console: Console, fault: Callable[[Cluster, int], None]
 ) -> None:
     seconds = 3 + len(cluster.broker_ids) * 12

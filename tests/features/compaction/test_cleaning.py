@@ -61,7 +61,9 @@ def test_an_idle_partition_erases_a_deleted_key_and_consumers_reach_its_end(shar
 
 @pytest.mark.targets("kafka")
 @pytest.mark.parametrize(("given", "shown"), [("", ""), ("compact,compact", "compact"), ("compact,delete",) * 2])
-def test_a_policy_reads_back_as_on_kafka(shared_cluster: LocalCluster, given: str, shown: str) -> None:
+def test_cleanup_policy_is_described_as_kafka_describes_it(
+    shared_cluster: LocalCluster, given: str, shown: str
+) -> None:
     topic = Topic(shared_cluster, {"cleanup.policy": given})
     resource = ConfigResource(ResourceType.TOPIC, topic.name)
     assert topic.admin.describe_configs([resource])[resource].result(LIMIT_S)["cleanup.policy"].value == shown

@@ -76,7 +76,7 @@ def test_the_cleaner_respects_its_memory_and_io_limits(start_cluster: Start) -> 
 
 
 @pytest.mark.full
-def test_the_offsets_topic_stays_bounded_over_a_million_commits(start_cluster: Start) -> None:
+def test_the_consumer_offsets_topic_stays_bounded_over_a_million_commits(start_cluster: Start) -> None:
     cluster = start_cluster({**SETTINGS, "offsets.topic.segment.bytes": "1048576", "offsets.topic.num.partitions": "1"})
     topics.create(cluster.bootstrap, "orders", partitions=100)
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "billing", "log_level": 2})

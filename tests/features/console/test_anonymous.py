@@ -17,7 +17,7 @@ def _create_topic(site: Site) -> int:
     return site.post("topics/+new", name="t", partitions=1).status
 
 
-def test_other_sites_cannot_use_a_loopback_console(start_cluster: Start) -> None:
+def test_other_websites_cannot_use_a_console_on_localhost(start_cluster: Start) -> None:
     # As behind a container's port mapping, the node cannot reach its own advertised address.
     settings = {"advertised.listeners": "PLAINTEXT://broker.invalid:1", "ottla.console.allowed.hosts": "*.proxy.test"}
     site = Site(start_cluster(settings, brokers=1).nodes[1].http)
@@ -48,7 +48,9 @@ def test_other_sites_cannot_use_a_loopback_console(start_cluster: Start) -> None
 @pytest.mark.full
 @pytest.mark.isolated("net")
 @pytest.mark.parametrize("opt_in", [False, True])
-def test_a_public_listener_needs_an_opt_in(binary: Path, workspace: Path, opt_in: bool) -> None:
+def test_a_console_without_logins_on_a_public_address_must_be_enabled_explicitly(
+    binary: Path, workspace: Path, opt_in: bool
+) -> None:
     port, config = free_block(2), workspace / "server.properties"
     config.write_text(f"""
         http.listener=0.0.0.0:{port}
@@ -66,7 +68,7 @@ def test_a_public_listener_needs_an_opt_in(binary: Path, workspace: Path, opt_in
 
 
 @pytest.mark.full
-def test_nodes_without_a_console_say_so(start_cluster: Start) -> None:
+def test_a_node_without_a_console_explains_that_it_has_none(start_cluster: Start) -> None:
     cluster = start_cluster(brokers=1, controllers=1, only={1: {"ottla.console.enable": "false"}})
     for node in cluster.nodes.values():
         until(f"node {node.id} ready", 30, lambda node=node: http.is_ready(node.http))

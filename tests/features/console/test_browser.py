@@ -57,7 +57,9 @@ def test_the_keyboard_navigates_and_the_theme_persists(browser: Browser, site: S
     assert "topics?q=gone" in browser.driver.current_url and browser.evaluate(background) != before
 
 
-def test_no_page_is_wider_than_a_phone(browser: Browser, site: Site, shared_cluster: OttlaProcesses) -> None:
+def test_no_console_page_is_wider_than_a_phone_screen(
+    browser: Browser, site: Site, shared_cluster: OttlaProcesses
+) -> None:
     name = "long" * 50
     data.lagging_group(shared_cluster, name, name)
     browser.resize(375)

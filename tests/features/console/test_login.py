@@ -67,7 +67,7 @@ def test_every_page_needs_a_login(secured: Secured) -> None:
 
 
 @pytest.mark.parametrize("target", ["//other.invalid/", "https://other.invalid/", "a\r\nb"])
-def test_a_login_sets_a_private_cookie_and_stays_on_the_site(secured: Secured, target: str) -> None:
+def test_a_login_sets_a_private_cookie_and_never_redirects_to_another_site(secured: Secured, target: str) -> None:
     site, form = Site(secured.cluster.nodes[1].http), dict(user="alice", password="alice-secret", next=target)
     response = site.session.post(f"{site.url}login", form, headers={"Origin": "https://proxy"}, allow_redirects=False)
     assert response.headers["Location"].startswith("./")
@@ -76,7 +76,7 @@ def test_a_login_sets_a_private_cookie_and_stays_on_the_site(secured: Secured, t
 
 
 @pytest.mark.parametrize("end", ["logout", "set", "delete"])
-def test_a_session_ends_with_a_logout_or_its_password(secured: Secured, end: str) -> None:
+def test_a_console_session_ends_on_logout_or_when_its_password_changes(secured: Secured, end: str) -> None:
     site = secured.user(end, "read")
     cookies = site.session.cookies.copy()
     if end == "logout":
@@ -86,7 +86,7 @@ def test_a_session_ends_with_a_logout_or_its_password(secured: Secured, end: str
     assert site.session.get(f"{site.url}topics", cookies=cookies).status_code == 401
 
 
-def test_acls_decide_and_writes_are_audited(secured: Secured) -> None:
+def test_acls_apply_to_console_users_and_their_changes_are_audited(secured: Secured) -> None:
     reader, writer = secured.user("reader", "read"), secured.user("writer", "write")
     assert len(search(reader, "orders", q="confidential")) == 3
     for page in ("messages", "download", "value", "produce", "resend"):
@@ -101,7 +101,7 @@ def test_acls_decide_and_writes_are_audited(secured: Secured) -> None:
     assert "private-value" not in secured.cluster.logs()
 
 
-def test_all_brokers_see_the_address_of_the_user(secured: Secured) -> None:
+def test_all_brokers_see_the_ip_address_of_the_console_user(secured: Secured) -> None:
     site = secured.user("remote", "read --host 127.0.0.9")
     assert site.get("topics/orders/messages").status == 403
     adapter = HTTPAdapter()
@@ -118,7 +118,7 @@ def test_connections_survive_a_certificate_rotation(secured: Secured) -> None:
     assert len(search(secured.user("later", "read"), "orders", q="confidential")) == 3
 
 
-def test_one_user_cannot_take_every_download(secured: Secured) -> None:
+def test_one_user_cannot_occupy_all_concurrent_downloads(secured: Secured) -> None:
     secured.admin.run("topic create large -p 1")
     secured.admin.run("produce large", stdin=f"{'x' * 99_999}\n" * 200)
     greedy, modest = secured.user("greedy", "read"), secured.user("modest", "read")

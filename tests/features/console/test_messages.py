@@ -50,7 +50,9 @@ def test_pages_are_ordered_across_partitions_and_miss_nothing(site: Site, number
     ({"offset": -(2**63)}, []),
     ({"cursor": f"0:23-{2**63 - 1},1:9-3,77:0-5"}, ["115"]),
 ])
-def test_seeking(site: Site, numbers: str, query: dict[str, object], expected: list[str]) -> None:
+def test_a_message_search_starts_at_the_requested_position(
+    site: Site, numbers: str, query: dict[str, object], expected: list[str]
+) -> None:
     assert search(site, numbers, **query) == expected
 
 
@@ -72,7 +74,7 @@ def test_a_misspelled_filter_is_an_error(site: Site, numbers: str) -> None:
 
 
 @pytest.mark.quick
-def test_filters_and_exact_numbers(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_message_filters_match_and_keep_64_bit_numbers_exact(shared_cluster: OttlaProcesses, site: Site) -> None:
     """redpanda-data/console#630 rounds 64-bit numbers."""
     odd, even = (json.dumps({"order": {"id": number}}) for number in (_BIG, _BIG - 1))
     fill(shared_cluster, "ids", [dict(key="k", value=odd, headers={"trace": "t1"}), dict(key="kk", value=even)])
@@ -100,7 +102,9 @@ def test_null_empty_and_binary_data_look_different(shared_cluster: OttlaProcesse
 
 
 @pytest.mark.parametrize("codec", ["none", "zstd"])
-def test_large_records_among_small_ones(shared_cluster: OttlaProcesses, site: Site, codec: str) -> None:
+def test_a_download_includes_large_records_among_small_ones(
+    shared_cluster: OttlaProcesses, site: Site, codec: str
+) -> None:
     records = [dict(value=str(n).ljust(900_000 if n % 150 < 3 else 99), partition=n % 2) for n in range(900)]
     fill(shared_cluster, codec, records, 2, compression_type=codec)
     for order in ("newest", "oldest"):
@@ -109,7 +113,9 @@ def test_large_records_among_small_ones(shared_cluster: OttlaProcesses, site: Si
     assert "shortened here" in site.get(f"topics/{codec}/messages", cursor="0:0-1").text
 
 
-def test_compacted_topics(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_a_message_search_crosses_the_offset_gaps_of_a_compacted_topic(
+    shared_cluster: OttlaProcesses, site: Site
+) -> None:
     """tchiotludo/akhq#4 shows empty pages where compaction has left gaps."""
     config = {"cleanup.policy": "compact", "segment.ms": "50", "min.cleanable.dirty.ratio": "0"}
     topics.create(shared_cluster.bootstrap, "compacted", 1, config)
@@ -141,7 +147,9 @@ def test_uncommitted_records_are_hidden_by_default(shared_cluster: OttlaProcesse
     ("PROTOBUF", 'syntax = "proto3"; message R { int64 id = 1; }', bytes.fromhex("00088180808080808010")),
     ("JSON", '{"properties":{"id":{"type":"integer"}}}', b'{"id":%d}' % _BIG),
 ], ids=["avro", "protobuf", "json"])
-def test_schemas(shared_cluster: OttlaProcesses, site: Site, kind: str, schema: str, payload: bytes) -> None:
+def test_records_are_decoded_and_produced_with_their_registered_schemas(
+    shared_cluster: OttlaProcesses, site: Site, kind: str, schema: str, payload: bytes
+) -> None:
     url = f"{shared_cluster.registry_url(2)}/subjects/{kind}-value/versions"
     schema_id = requests.post(url, json={"schemaType": kind, "schema": schema}, timeout=30).json()["id"]
     fill(shared_cluster, kind, [dict(value=number.to_bytes(5) + payload) for number in (schema_id, 999)])
@@ -154,7 +162,7 @@ def test_schemas(shared_cluster: OttlaProcesses, site: Site, kind: str, schema: 
     assert download(site, kind, value_as="hex")[0]["value"] == (schema_id.to_bytes(5) + payload).hex()
 
 
-def test_dead_letters_return_to_their_partitions(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_dead_letters_can_be_resent_to_their_original_partitions(shared_cluster: OttlaProcesses, site: Site) -> None:
     fill(shared_cluster, "work", [], 3)
     connect = [("__connect.errors.topic", "work"), ("__connect.errors.partition", "2"), ("trace", None)]
     spring = {"kafka_dlt-original-topic": "work", "kafka_dlt-original-partition": (1).to_bytes(4)}
@@ -194,7 +202,7 @@ def test_unavailable_partitions_are_named_and_retried(start_cluster: Callable[..
     until("the other partition", 30, lambda: values(page.submit("Continue")) == ["1"])
 
 
-def test_search_and_paging_in_a_browser(browser: Browser, site: Site, numbers: str) -> None:
+def test_message_search_and_paging_work_in_a_browser(browser: Browser, site: Site, numbers: str) -> None:
     browser.open(f"{site.url}topics/{numbers}/messages")
     browser.click("Continue")
     browser.wait_text("Read 100 of 120 offsets")
@@ -218,7 +226,7 @@ def test_the_live_tail_pauses_and_resumes(shared_cluster: OttlaProcesses, browse
     assert [cell.text for cell in browser.all(".record summary > :last-child")] == [f"wanted-2{_MARKUP}", "wanted-1"]
 
 
-def test_a_changed_destination_needs_a_new_preview(
+def test_changing_the_destination_topic_of_a_resend_requires_a_new_preview(
     shared_cluster: OttlaProcesses, browser: Browser, site: Site, numbers: str
 ) -> None:
     fill(shared_cluster, "copies", [])

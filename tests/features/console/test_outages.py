@@ -14,7 +14,9 @@ _PAGE_LIMIT_S = 4
 
 
 @pytest.mark.parametrize(("fault", "controller_survives"), [("kill", True), ("pause", False)])
-def test_a_lost_majority_is_named(cluster: OttlaProcesses, fault: str, controller_survives: bool) -> None:
+def test_the_console_reports_a_lost_controller_majority(
+    cluster: OttlaProcesses, fault: str, controller_survives: bool
+) -> None:
     data.lagging_group(cluster, "billing", "orders")
     active = cluster.wait_controller()
     survivor = active if controller_survives else active % 3 + 1
@@ -32,7 +34,9 @@ def test_a_lost_majority_is_named(cluster: OttlaProcesses, fault: str, controlle
         cluster.kill(*victims)
 
 
-def test_offline_partitions_and_a_dead_controller_are_named(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_the_console_reports_offline_partitions_and_a_dead_controller(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster({}, brokers=2, controllers=3)
     site = Site(cluster.nodes[1].http)
     site.post("topics/+new", name="single", partitions=2, replicas=1)

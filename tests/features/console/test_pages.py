@@ -24,7 +24,7 @@ SETTINGS = REGISTRY | {
 
 
 @pytest.mark.quick
-def test_every_section_loads(site: Site) -> None:
+def test_every_section_of_the_console_loads(site: Site) -> None:
     page = site.wait("", "The cluster is healthy.")
     assert sorted(page.column("Role", "#quorum")) == ["active", "standby", "standby"]
     for label in ("Brokers", "Topics", "Groups", "Schemas", "Transactions", "Security", "ACLs", "Quotas"):
@@ -72,7 +72,7 @@ def test_a_topic_is_created_changed_and_deleted(site: Site, shared_cluster: Ottl
 
 
 @pytest.mark.quick
-def test_a_reset_applies_exactly_the_previewed_offsets(site: Site, shared_cluster: OttlaProcesses) -> None:
+def test_an_offset_reset_applies_exactly_the_previewed_offsets(site: Site, shared_cluster: OttlaProcesses) -> None:
     data.lagging_group(shared_cluster, "billing", "invoices")
     page = site.get("groups/view", id="billing")
     assert page.column("Lag") == ["6"] and page.column("Lag in time")[0].endswith(" d")
@@ -102,7 +102,7 @@ def test_any_group_id_can_be_opened_and_deleted(site: Site, shared_cluster: Ottl
         assert site.get(page.url).status == 404
 
 
-def test_a_group_outlives_one_of_its_topics(site: Site, shared_cluster: OttlaProcesses) -> None:
+def test_a_group_page_loads_after_one_of_its_topics_is_deleted(site: Site, shared_cluster: OttlaProcesses) -> None:
     """tchiotludo/akhq#216: offsets of a deleted topic made the group pages fail."""
     for topic in ("kept", "dropped"):
         data.lagging_group(shared_cluster, "survivor", topic)
@@ -113,7 +113,9 @@ def test_a_group_outlives_one_of_its_topics(site: Site, shared_cluster: OttlaPro
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_members_are_listed_and_prevent_a_reset(site: Site, shared_cluster: OttlaProcesses, protocol: str) -> None:
+def test_active_members_are_listed_and_prevent_an_offset_reset(
+    site: Site, shared_cluster: OttlaProcesses, protocol: str
+) -> None:
     """IBM/event-streams#139: an assigned partition without a committed offset made the page fail."""
     name = f"running-{protocol}"
     topics.create(shared_cluster.bootstrap, name, partitions=2)
@@ -130,7 +132,7 @@ def test_members_are_listed_and_prevent_a_reset(site: Site, shared_cluster: Ottl
         assert "stop the group's consumers" in site.post("groups/reset", id=name, offsets=f"{name}:0:0").text
 
 
-def test_a_share_group_is_rewound(site: Site, shared_cluster: OttlaProcesses) -> None:
+def test_the_offsets_of_a_share_group_can_be_reset(site: Site, shared_cluster: OttlaProcesses) -> None:
     topics.create(shared_cluster.bootstrap, "jobs", partitions=1)
     data.produce(shared_cluster, "jobs", 10)
     with closing(ShareConsumer({"bootstrap.servers": shared_cluster.bootstrap, "group.id": "queue"})) as consumer:
@@ -195,7 +197,9 @@ def test_a_broker_shows_its_replicas_and_configs(site: Site, shared_cluster: Ott
     assert set(configs.submit("Filter", q="ssl.key.password").column("Value")) == {"hidden"}
 
 
-def test_an_open_transaction_is_shown_where_it_blocks(site: Site, shared_cluster: OttlaProcesses) -> None:
+def test_an_open_transaction_is_shown_on_the_pages_of_what_it_blocks(
+    site: Site, shared_cluster: OttlaProcesses
+) -> None:
     data.lagging_group(shared_cluster, "blocked", "payments")
     producer = data.open_transaction(shared_cluster, "stuck", "payments")
     data.produce(shared_cluster, "payments", 5)

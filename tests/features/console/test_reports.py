@@ -23,7 +23,9 @@ SETTINGS = REGISTRY | {
 }
 
 
-def test_a_topic_that_ends_in_markers_and_aborted_records(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_messages_are_shown_if_a_topic_ends_in_transaction_markers_and_aborted_records(
+    shared_cluster: OttlaProcesses, site: Site
+) -> None:
     """obsidiandynamics/kafdrop#64 shows no messages of a topic that is written in transactions."""
     fill(shared_cluster, "markers", [])
     producer = Producer({"bootstrap.servers": shared_cluster.bootstrap, "transactional.id": "markers"})
@@ -38,7 +40,9 @@ def test_a_topic_that_ends_in_markers_and_aborted_records(shared_cluster: OttlaP
     assert "not available" in site.get("topics/markers/messages", cursor="0:405-406").text
 
 
-def test_text_is_found_behind_json_escapes(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_a_search_finds_text_that_the_producer_wrote_with_json_escapes(
+    shared_cluster: OttlaProcesses, site: Site
+) -> None:
     """kafbat/kafka-ui#1844 misses characters that the producer escaped, as Python does by default."""
     values = [json.dumps({"to": "東京 😀"}), r'{"to":"K\u00D6LN \u003cb\u003e a\/b"}', r'{"to":"\\u6771"}']
     fill(shared_cluster, "escapes", [dict(value=value) for value in values])
@@ -59,7 +63,9 @@ def test_null_and_repeated_headers_are_kept(shared_cluster: OttlaProcesses, site
     assert copy == original and [header["value"] for header in copy] == ["b", "a=1", None, "", "ff00"]
 
 
-def test_a_start_time_holds_for_unordered_timestamps(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_a_search_by_start_time_is_correct_with_unordered_timestamps(
+    shared_cluster: OttlaProcesses, site: Site
+) -> None:
     """tchiotludo/akhq#826 misses records inside the chosen time, and shows some outside it."""
     times = [1000, 9000, 2000, -1, 5000, 4999, 7000]
     fill(shared_cluster, "unordered", [dict(value=str(ms), timestamp=ms) for ms in times], batch_num_messages=2)
@@ -79,7 +85,9 @@ def test_avro_decimals_and_nulls_are_shown_and_found(shared_cluster: OttlaProces
     assert search(site, "payments", field="amount=null") == ['{"amount":null}']
 
 
-def test_a_subject_with_slashes_opens(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_the_page_of_a_schema_subject_with_slashes_in_its_name_loads(
+    shared_cluster: OttlaProcesses, site: Site
+) -> None:
     """kafbat/kafka-ui#848 and tchiotludo/akhq#1916 cannot open it; redpanda-data/console#1674 breaks its links."""
     imported, subjects = "acme/v1/money.proto", f"{shared_cluster.registry_url(1)}/subjects"
     references = [{"name": imported, "subject": imported, "version": 1}]
@@ -92,7 +100,7 @@ def test_a_subject_with_slashes_opens(shared_cluster: OttlaProcesses, site: Site
         assert page.follow(imported).texts("h1") == [imported]
 
 
-def test_a_group_with_an_undecodable_assignment_opens(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_the_page_of_a_group_with_an_undecodable_assignment_loads(shared_cluster: OttlaProcesses, site: Site) -> None:
     """redpanda-data/console#21 fails on an assignment that is not in the consumer protocol's format."""
     data.lagging_group(shared_cluster, "custom", "custom")
     member, _ = Group(shared_cluster.bootstrap, "custom", "custom").stable(SessionTimeoutMs=60_000)
@@ -100,7 +108,7 @@ def test_a_group_with_an_undecodable_assignment_opens(shared_cluster: OttlaProce
     assert member in page.text and page.column("Lag", "#partitions") == ["6"]
 
 
-def test_each_kind_of_reset_respects_the_log_start(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_each_kind_of_offset_reset_respects_the_log_start_offset(shared_cluster: OttlaProcesses, site: Site) -> None:
     """kafbat/kafka-ui#409 resets to the latest offset, whichever kind is chosen. Partition 1 is empty."""
     admin = topics.admin(shared_cluster.bootstrap)
     fill(shared_cluster, "trimmed", [], 2)

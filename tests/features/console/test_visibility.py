@@ -31,7 +31,7 @@ _LISTS = (
 )
 
 
-def test_a_user_sees_only_permitted_names(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_a_console_user_sees_only_the_resources_that_acls_permit(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster(REGISTRY | _AUTHORIZER, only={2: _LOGIN})
     admin, alice = Site(cluster.nodes[1].http), Site(cluster.nodes[2].http, ("alice", "alice-secret"))
     for group, topic in (("public", "public"), ("public", "secret"), ("secret", "secret-2")):

@@ -58,7 +58,7 @@ def test_failures_are_shown_without_a_quorum_and_after_a_restart(cluster: OttlaP
 
 
 @pytest.mark.full
-def test_dedicated_controllers_report_causes_and_a_late_broker_changes_no_time(
+def test_dedicated_controllers_report_event_causes_and_a_late_broker_keeps_the_timestamps(
     start_cluster: Callable[..., OttlaProcesses]
 ) -> None:
     cluster = start_cluster(brokers=3, controllers=3)
@@ -90,7 +90,9 @@ def test_dedicated_controllers_report_causes_and_a_late_broker_changes_no_time(
 
 
 @pytest.mark.full
-def test_following_continues_after_an_event_from_a_wrong_clock(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_events_follow_continues_after_an_event_with_a_future_timestamp(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster(brokers=1)
     cli = cluster.cli.with_limit(40)
     file = cluster.data_dir(1) / "events.jsonl"
@@ -112,7 +114,7 @@ def test_following_continues_after_an_event_from_a_wrong_clock(start_cluster: Ca
 
 
 @pytest.mark.full
-def test_an_unclean_election_stands_out_and_an_unwritable_file_stops_nothing(
+def test_an_unclean_election_is_a_critical_event_even_if_the_event_file_is_unwritable(
     start_cluster: Callable[..., OttlaProcesses]
 ) -> None:
     cluster = start_cluster(brokers=2, controllers=1)

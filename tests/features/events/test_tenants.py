@@ -30,7 +30,7 @@ def join(group: str) -> dict[str, object]:
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_rebalances_have_causes_and_resets_are_seen(shared_cluster: Cluster, protocol: str) -> None:
+def test_rebalance_events_have_causes_and_offset_resets_are_recorded(shared_cluster: Cluster, protocol: str) -> None:
     cli = shared_cluster.cli.with_limit(40)
     first, second, group = cli.topic("first", 1), cli.topic("second", 1), f"billing-{protocol}"
     cli.fill(first, 3)
@@ -96,7 +96,7 @@ def test_callers_see_only_what_they_may_describe_and_no_secrets(node: Authorized
     assert seen_by(node.connect("no_acl")) == "[]"
 
 
-def test_a_flood_evicts_only_its_own_events(node: AuthorizedNode) -> None:
+def test_a_client_that_floods_the_event_history_evicts_only_its_own_events(node: AuthorizedNode) -> None:
     node.set_acls(acl("*", Op.ALL, Kind.GROUP, "*"))
     node.retry("JoinGroup", 3, join("quiet"))
     until("the timeout", 30, lambda: "group quiet: the session of member" in seen_by(node.admin))
@@ -109,7 +109,7 @@ def test_a_flood_evicts_only_its_own_events(node: AuthorizedNode) -> None:
     assert (node.data_dir(1) / "events.jsonl").stat().st_size <= 4 << 20
 
 
-def test_a_flood_hides_no_failure(shared_cluster: Cluster) -> None:
+def test_a_flood_of_events_does_not_evict_failure_events(shared_cluster: Cluster) -> None:
     cli = shared_cluster.cli.with_limit(40)
     node = shared_cluster.nodes[1]
     with Client(node.address) as client:
@@ -128,7 +128,7 @@ def test_a_flood_hides_no_failure(shared_cluster: Cluster) -> None:
     assert any(f"broker {node.id} started" in page for page in pages)
 
 
-def test_a_share_group_reports_its_members(node: AuthorizedNode) -> None:
+def test_membership_changes_of_a_share_group_are_recorded_as_events(node: AuthorizedNode) -> None:
     node.ensure_topic("jobs")
     for epoch, topics in (0, ["jobs"]), (-1, None):
         member = dict(GroupId="queue", MemberId="worker", MemberEpoch=epoch, RackId=None, SubscribedTopicNames=topics)
@@ -137,7 +137,7 @@ def test_a_share_group_reports_its_members(node: AuthorizedNode) -> None:
     assert "group queue: member worker joined" in seen_by(node.admin)
 
 
-def test_names_are_escaped(shared_cluster: Cluster) -> None:
+def test_client_supplied_names_are_escaped_in_events(shared_cluster: Cluster) -> None:
     cli = shared_cluster.cli.with_limit(40)
     name = "<b>\x1b[2J"
     cli.run("consume", cli.topic("any", 1), "--group", name, "--until-end")
@@ -148,7 +148,7 @@ def test_names_are_escaped(shared_cluster: Cluster) -> None:
     assert not any("\x1b[2J" in shared_cluster.log(n) for n in shared_cluster.node_ids)
 
 
-def test_a_name_cannot_pass_for_another_event(shared_cluster: Cluster) -> None:
+def test_a_crafted_name_cannot_imitate_another_event(shared_cluster: Cluster) -> None:
     cli = shared_cluster.cli.with_limit(40)
     name = "odd\x9b\u202e\u2028" + " " * 9 + "\u3000padded"
     cli.run("consume", cli.topic("any", 1), "--group", name, "--until-end")
@@ -158,7 +158,7 @@ def test_a_name_cannot_pass_for_another_event(shared_cluster: Cluster) -> None:
     assert "\x9b" not in cli.run("cluster events -o json").out
 
 
-def test_a_flood_of_changes_hides_none_of_another_principal(node: AuthorizedNode) -> None:
+def test_one_principals_flood_of_change_events_evicts_none_of_another_principal(node: AuthorizedNode) -> None:
     node.ensure_topic("noisy")
     node.set_acls(acl("alice", Op.ALL, Kind.TOPIC, "noisy"))
     alice, topics = node.connect("alice"), [dict(Name="noisy", Partitions=[dict(Offset=0)])]
@@ -168,7 +168,7 @@ def test_a_flood_of_changes_hides_none_of_another_principal(node: AuthorizedNode
     assert "create topic noisy (by User:admin)" in shown and "(by User:alice)" in shown
 
 
-def test_the_topics_of_one_owner_do_not_displace_the_others_in_an_election(node: AuthorizedNode) -> None:
+def test_one_users_many_topics_do_not_crowd_another_users_topic_out_of_an_election_event(node: AuthorizedNode) -> None:
     node.set_acls(*(acl(user, Op.ALL, Kind.TOPIC, user, prefixed=True) for user in ("alice", "bob")))
     alice, bob = node.connect("alice"), node.connect("bob")
     for number in range(25):

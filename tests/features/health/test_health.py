@@ -22,7 +22,7 @@ LOST, BACK = "no contact with the controller quorum", "in contact with the contr
 @pytest.mark.parametrize(
     ("fault", "leader_survives"), [("kill", True), pytest.param("pause", False, marks=pytest.mark.full)]
 )
-def test_the_last_of_three_nodes_says_that_it_is_stale(
+def test_the_last_running_node_of_three_reports_that_its_metadata_is_stale(
     cluster: OttlaProcesses, fault: str, leader_survives: bool
 ) -> None:
     topics.create(cluster.bootstrap, "orders", 3)
@@ -71,7 +71,9 @@ def test_the_last_of_three_nodes_says_that_it_is_stale(
 @pytest.mark.full
 @pytest.mark.targets("kafka")
 @pytest.mark.parametrize("fault", ["kill", "pause"])
-def test_one_failed_node_is_named_and_protects_the_others(cluster: Cluster, fault: str) -> None:
+def test_the_health_check_names_a_failed_node_and_says_that_stopping_another_is_unsafe(
+    cluster: Cluster, fault: str
+) -> None:
     topics.create(cluster.bootstrap, "orders", 3, {"min.insync.replicas": "2"})
     cluster.cli.run("cluster health --wait 60s")
     cluster.cli.run("cluster health --safe-to-stop 1 --wait 60s")
@@ -102,7 +104,9 @@ def test_one_failed_node_is_named_and_protects_the_others(cluster: Cluster, faul
 
 
 @pytest.mark.full
-def test_dedicated_controllers_and_sole_replicas(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_the_health_check_reports_dead_dedicated_controllers_and_offline_sole_replicas(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster({}, brokers=2, controllers=3)
     topics.assign(cluster.bootstrap, "single", [[2]])
     cluster.cli.run("cluster health --wait 60s")
@@ -130,7 +134,7 @@ def test_dedicated_controllers_and_sole_replicas(start_cluster: Callable[..., Ot
 
 
 @pytest.mark.full
-def test_a_controller_that_has_dropped_out_of_the_voters_is_missed(
+def test_the_health_check_reports_a_configured_controller_that_is_not_a_voter(
     start_cluster: Callable[..., OttlaProcesses]
 ) -> None:
     cluster = start_cluster({}, brokers=1, controllers=3)
@@ -146,7 +150,7 @@ def test_a_controller_that_has_dropped_out_of_the_voters_is_missed(
 
 
 @pytest.mark.full
-def test_a_list_without_some_coordinators_says_so(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_a_listing_warns_if_some_coordinators_are_unavailable(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster({"offsets.topic.replication.factor": "1"})
     topics.create(cluster.bootstrap, "orders", partitions=1)
     tagged.write(cluster, "orders", "order", count=10)

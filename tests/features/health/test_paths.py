@@ -21,7 +21,7 @@ def _expect(cluster: OttlaProcesses, command: str, code: int, text: str = "") ->
     return until(f"`{command}` exits with {code} and says {text!r}", 60, output, poll_s=0.2)
 
 
-def test_a_healthy_cluster_lists_its_links(cluster: OttlaProcesses) -> None:
+def test_the_health_check_lists_the_network_links_of_a_healthy_cluster(cluster: OttlaProcesses) -> None:
     report = json.loads(_expect(cluster, "cluster health --wait 60s --brokers 3 -o json", 0))
     pairs = [(one, other) for one in (1, 2, 3) for other in (1, 2, 3) if one != other]
     expected = [(role, *pair, "up") for role in ("broker", "controller") for pair in pairs]
@@ -31,7 +31,7 @@ def test_a_healthy_cluster_lists_its_links(cluster: OttlaProcesses) -> None:
 
 
 @pytest.mark.full
-def test_a_slow_disk_is_named_everywhere(cluster: OttlaProcesses, workspace: Path) -> None:
+def test_a_slow_disk_is_named_in_every_health_report(cluster: OttlaProcesses, workspace: Path) -> None:
     shim, address = Shim(workspace, cluster.data_dir(3)), cluster.nodes[3].http
     cluster.stop(3)
     cluster.launch[3] = shim.launch
@@ -73,7 +73,7 @@ def test_a_stalled_disk_of_a_single_broker_is_named(start_cluster: Start, worksp
 
 @pytest.mark.full
 @pytest.mark.isolated("net", "mount")
-def test_a_cut_between_two_standby_controllers_protects_the_active_one(binary: Path) -> None:
+def test_stopping_the_active_controller_is_unsafe_while_the_standbys_cannot_reach_each_other(binary: Path) -> None:
     network = Network((1, 101, 102, 103))
     cluster = OttlaProcesses(binary, brokers=1, controllers=3, hosts=network.hosts)
     cluster.launch = {node: network.launch(node) for node in network.hosts}
@@ -91,7 +91,7 @@ def test_a_cut_between_two_standby_controllers_protects_the_active_one(binary: P
 
 
 @pytest.mark.full
-def test_a_new_cluster_waits_for_the_broker_of_every_voter(binary: Path) -> None:
+def test_a_new_cluster_is_not_healthy_until_every_combined_node_has_registered_its_broker(binary: Path) -> None:
     cluster = OttlaProcesses(binary)
     # Its controller votes, and its broker never gets beyond opening the log directory.
     cluster.reconfigure(3, {"metadata.log.dir": str(cluster.directory / "metadata-3")})

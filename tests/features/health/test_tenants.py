@@ -13,7 +13,7 @@ from harness.ottla import OttlaProcesses
 pytestmark = pytest.mark.full
 
 
-def test_a_config_value_may_be_padded(cluster: OttlaProcesses) -> None:
+def test_health_checks_understand_min_insync_replicas_with_leading_whitespace(cluster: OttlaProcesses) -> None:
     cli = cluster.cli.with_limit(40)
     cli.run("topic create padded -p", 1, "-r", 3)
     with Client(cluster.address(1)) as client:
@@ -24,7 +24,7 @@ def test_a_config_value_may_be_padded(cluster: OttlaProcesses) -> None:
     assert "padded" in cli.run("topic list --under-min-isr").out
 
 
-def test_topics_may_be_deleted_during_a_check(cluster: OttlaProcesses) -> None:
+def test_deleting_topics_during_a_health_check_causes_no_error(cluster: OttlaProcesses) -> None:
     cli = cluster.cli.with_limit(40)
     done = Event()
     cli.run("cluster health --wait 60s")

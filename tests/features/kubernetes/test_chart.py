@@ -35,7 +35,7 @@ def release(plane: ControlPlane) -> Release:
     return Release(plane, f"test-{secrets.token_hex(4)}")
 
 
-def test_the_chart_has_the_version_of_the_binary(release: Release) -> None:
+def test_the_helm_chart_has_the_version_of_the_binary(release: Release) -> None:
     version = tomllib.loads((CHART.parents[1] / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     assert re.findall(r"(?m)^(?:version|appVersion): (.*)", (CHART / "Chart.yaml").read_text()) == [version] * 2
     release.run("helm", "lint", "--strict", CHART, "--set=image.repository=ottla")
@@ -46,7 +46,7 @@ def test_an_image_tag_may_be_a_number(release: Release, values: str) -> None:
     assert '"ottla:20260101"' in release.run("helm", "template", CHART, "--set=image.repository=ottla", values)
 
 
-def test_every_value_reaches_objects_that_the_api_server_accepts(release: Release) -> None:
+def test_every_helm_value_renders_objects_that_the_kubernetes_api_server_accepts(release: Release) -> None:
     output = release.apply(
         **_SECURED, replicas=6, controllers=5, zones={"label": ZONE}, schemaRegistry={"enabled": True},
         image={"repository": "ottla", "tag": "1", "pullSecrets": ["pull"]}, storage={"className": "fast"},
@@ -89,18 +89,20 @@ def test_every_value_reaches_objects_that_the_api_server_accepts(release: Releas
     (_SECURED | {"external": {"type": "NodePort", "host": "$(id)"}}, "/external/host"),
     (_SECURED | {"external": {"type": "NodePort", "sourceRanges": ["192.0.2.0/24"]}}, "cannot restrict"),
 ], ids=lambda item: item if isinstance(item, str) else "")
-def test_bad_values_are_refused_with_the_reason(release: Release, values: dict[str, Any], refusal: str) -> None:
+def test_invalid_helm_values_are_refused_with_the_reason(
+    release: Release, values: dict[str, Any], refusal: str
+) -> None:
     release.apply(**values, refusal=refusal)
     assert not release.request("GET", "services")["items"]
 
 
-def test_an_upgrade_cannot_change_what_all_nodes_must_agree_on(release: Release) -> None:
+def test_a_helm_upgrade_cannot_change_settings_that_all_nodes_must_share(release: Release) -> None:
     release.apply(replicas=5)
     for change in ({"controllers": 5}, {"clusterDomain": "other"}, {"tls": {"secret": "tls"}}):
         release.apply("--no-hooks", **change, refusal="a running cluster cannot change")
 
 
-def test_scaling_keeps_the_pod_template_and_refuses_leftover_claims(release: Release) -> None:
+def test_scaling_keeps_the_pod_template_and_refuses_leftover_volume_claims(release: Release) -> None:
     release.apply(external={"type": "NodePort", "allowAnonymous": True})
     before = release.stateful_set()["spec"]
     claim = before["volumeClaimTemplates"][0] | {"metadata": {"name": "data-kafka-4"}}
@@ -111,7 +113,7 @@ def test_scaling_keeps_the_pod_template_and_refuses_leftover_claims(release: Rel
     assert release.request("GET", "services/kafka-4-external")["spec"]["ports"][0]["nodePort"] == 31094
 
 
-def test_a_new_installation_must_fit_the_claims_of_the_last(release: Release) -> None:
+def test_a_helm_reinstall_must_match_the_volume_claims_of_the_previous_installation(release: Release) -> None:
     release.apply(replicas=5)
     claim = release.stateful_set()["spec"]["volumeClaimTemplates"][0] | {"metadata": {"name": "data-kafka-4"}}
     release.request("POST", "persistentvolumeclaims", claim)
@@ -125,7 +127,7 @@ def test_a_new_installation_must_fit_the_claims_of_the_last(release: Release) ->
     release.apply(replicas=1, controllers=1)
 
 
-def test_only_the_chart_changes_the_number_of_brokers(release: Release, plane: ControlPlane) -> None:
+def test_only_a_helm_upgrade_can_change_the_number_of_brokers(release: Release, plane: ControlPlane) -> None:
     scale, refusal = ("scale", "statefulset/kafka"), "the chart's value `replicas`"
     release.apply(replicas=5)
     probe = (f"--namespace={release.namespace}", *scale, "--replicas=4", "--dry-run=server")

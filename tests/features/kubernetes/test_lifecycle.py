@@ -120,7 +120,7 @@ def test_a_deleted_or_killed_pod_returns_with_its_records(pods: Pods) -> None:
     assert [pods.container(f"kafka-{node}")["restartCount"] for node in range(3)] == [1, 0, 0]
 
 
-def test_updates_stop_a_broker_only_when_the_others_can_do_without_it(pods: Pods) -> None:
+def test_a_rolling_update_stops_a_broker_only_when_that_is_safe(pods: Pods) -> None:
     release = pods.release
     release.apply("--wait")
     _wait_for_rollout(pods)

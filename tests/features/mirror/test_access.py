@@ -36,7 +36,9 @@ def wait_for_acls(node: AuthorizedNode, user: str, count: int) -> None:
     until(f"{count} ACLs of {user}", 60, lambda: node.count_acls(PrincipalFilter=f"User:{user}") == count, poll_s=0.2)
 
 
-def test_rights_beyond_the_copied_topics_come_only_on_request(source: AuthorizedNode, here: AuthorizedNode) -> None:
+def test_a_mirror_copies_acls_of_other_resources_than_its_topics_only_with_all_access(
+    source: AuthorizedNode, here: AuthorizedNode
+) -> None:
     source.admin_cli().run("acl add bob all --topic * --topic payroll --group * --cluster")
     source.admin_cli().run("config set group/workers errors.deadletterqueue.topic.name=dlq.bob")
     mirror(source, here, "orders")
@@ -55,7 +57,7 @@ def test_rights_beyond_the_copied_topics_come_only_on_request(source: Authorized
 
 
 @pytest.mark.parametrize("options", ["", "--all-access"])
-def test_a_deleted_acl_does_not_return(source: AuthorizedNode, here: AuthorizedNode, options: str) -> None:
+def test_a_mirror_does_not_restore_a_deleted_acl(source: AuthorizedNode, here: AuthorizedNode, options: str) -> None:
     source.admin_cli().run("acl add bob read,write --topic orders")
     here.admin_cli().run("acl add bob write --topic orders")
     mirror(source, here, "orders", options)
@@ -70,7 +72,7 @@ def test_a_deleted_acl_does_not_return(source: AuthorizedNode, here: AuthorizedN
     assert [here.count_acls(PrincipalFilter=f"User:{user}") for user in ("bob", "alice")] == [0, 2]
 
 
-def test_the_fallback_does_not_open_the_copy_of_a_deleted_mirror(
+def test_allow_everyone_if_no_acl_found_does_not_allow_undeleting_a_mirrors_topic(
     request: pytest.FixtureRequest, binary: Path, source: AuthorizedNode
 ) -> None:
     source.admin_cli().run("produce orders", stdin="private")
@@ -82,7 +84,9 @@ def test_the_fallback_does_not_open_the_copy_of_a_deleted_mirror(
         here.admin_cli().run("topic undelete orders")
 
 
-def test_the_brokers_files_and_secrets_stay_with_it(here: AuthorizedNode, tmp_path: Path) -> None:
+def test_a_mirror_config_cannot_name_the_brokers_files_and_backups_are_not_world_readable(
+    here: AuthorizedNode, tmp_path: Path
+) -> None:
     for key in ("java.security.auth.login.config", "ssl.keystore.location", "sasl.oauthbearer.token.endpoint.url"):
         request = dict(Name="m", Action="create", Source=["127.0.0.1:1"], Properties=[dict(Name=key, Value="/none")])
         assert "ottla.request.allowed." in here.admin.call("AlterMirror", 0, **request)["ErrorMessage"]

@@ -26,7 +26,7 @@ _FROZEN = {"cleanup.policy": "delete"}
 
 
 @pytest.mark.quick
-def test_a_copy_is_readable_and_becomes_writable(source: Site, here: Site) -> None:
+def test_a_mirrored_topic_is_readable_and_becomes_writable_when_promoted(source: Site, here: Site) -> None:
     topic = Topic(source)
     keys = topic.fill(10)
     mirror = Mirror(source, here, topic)
@@ -37,7 +37,7 @@ def test_a_copy_is_readable_and_becomes_writable(source: Site, here: Site) -> No
 
 
 @of(KAFKA, OTTLA)
-def test_batches_log_starts_and_topic_ids_are_the_same(source: Site, here: Site) -> None:
+def test_a_mirror_keeps_the_sources_batches_log_start_offsets_and_topic_ids(source: Site, here: Site) -> None:
     mixed, compacted, trimmed, empty = copied = [Topic(source, it) for it in ({}, COMPACT, {}, {})]
     for versions in (V1, V2):
         producer = Producer(source, versions).start()
@@ -65,7 +65,7 @@ def test_batches_log_starts_and_topic_ids_are_the_same(source: Site, here: Site)
 
 
 @of(KAFKA, OTTLA)
-def test_new_topics_partitions_and_configs_follow_but_own_configs_stay(source: Site, here: Site) -> None:
+def test_a_mirror_follows_new_topics_partitions_and_configs_but_keeps_local_overrides(source: Site, here: Site) -> None:
     topic, other = Topic(source, PLAIN), Topic(source)
     mirror = Mirror(source, here, topic)
     copy, own = mirror.check(topic), {"max.message.bytes": "1000", "retention.bytes": "1"}
@@ -87,7 +87,7 @@ def test_new_topics_partitions_and_configs_follow_but_own_configs_stay(source: S
     mirror.check(topic)
 
 
-def test_a_copy_is_read_only_and_goes_with_its_mirror(source: Site, here: Site) -> None:
+def test_a_mirrored_topic_is_read_only_and_is_deleted_with_its_mirror(source: Site, here: Site) -> None:
     topic = Topic(source)
     keys = topic.fill(10)
     mirror = Mirror(source, here, topic)
@@ -106,7 +106,9 @@ def test_a_copy_is_read_only_and_goes_with_its_mirror(source: Site, here: Site) 
 
 
 @of(KAFKA, OTTLA)
-def test_the_log_start_follows_when_idle_and_across_a_failover(source: Site, start: Start) -> None:
+def test_a_mirror_follows_the_sources_log_start_offset_when_idle_and_across_a_failover(
+    source: Site, start: Start
+) -> None:
     topic, here = Topic(source), start()
     topic.fill(300)
     mirror = Mirror(source, here, topic)
@@ -123,7 +125,7 @@ def test_the_log_start_follows_when_idle_and_across_a_failover(source: Site, sta
 
 
 @of(KAFKA, OTTLA)
-def test_a_paused_mirror_shows_its_lag_and_reports_overtaking_retention(source: Site, here: Site) -> None:
+def test_a_paused_mirror_shows_its_lag_and_reports_records_that_expired_at_the_source(source: Site, here: Site) -> None:
     topic = Topic(source)
     topic.fill(10)
     mirror = Mirror(source, here, topic).wait()
@@ -144,7 +146,7 @@ def test_a_paused_mirror_shows_its_lag_and_reports_overtaking_retention(source: 
     mirror.check(topic)
 
 
-def test_a_throttle_holds_until_it_is_removed(source: Site, here: Site) -> None:
+def test_a_mirror_throttle_applies_until_it_is_removed(source: Site, here: Site) -> None:
     topic = Topic(source)
     topic.fill(3000)
     mirror = Mirror(source, here, topic, options="--throttle 30000")
@@ -155,7 +157,7 @@ def test_a_throttle_holds_until_it_is_removed(source: Site, here: Site) -> None:
     mirror.check(topic)
 
 
-def test_records_in_the_bucket_of_a_source_are_copied(rig: Rig, here: Site) -> None:
+def test_a_mirror_copies_records_from_the_tiered_storage_of_its_source(rig: Rig, here: Site) -> None:
     topic = Topic(rig.start(brokers=1), TIERED)
     topic.fill(2500)
     topic.settle()
@@ -165,7 +167,9 @@ def test_records_in_the_bucket_of_a_source_are_copied(rig: Rig, here: Site) -> N
 
 
 @of(KAFKA, OTTLA)
-def test_check_reports_what_would_move_and_create_overwrites_nothing(source: Site, here: Site, binary: Path) -> None:
+def test_mirror_check_lists_what_would_be_copied_and_mirror_create_overwrites_nothing(
+    source: Site, here: Site, binary: Path
+) -> None:
     topic = Topic(source)
     topic.fill(200)
     topic.delete_records(50)
@@ -183,7 +187,9 @@ def test_check_reports_what_would_move_and_create_overwrites_nothing(source: Sit
     assert here.cli.json("mirror status") == []
 
 
-def test_check_notices_a_dead_letter_topic_that_would_be_missing(source: Site, here: Site, binary: Path) -> None:
+def test_mirror_check_reports_a_dead_letter_topic_that_would_not_be_copied(
+    source: Site, here: Site, binary: Path
+) -> None:
     source.cli.run("config set group/failing errors.deadletterqueue.topic.name=dlq.later")
     done = Cli(binary).attempt(f"mirror check --source {source.bootstrap} --topics {Topic(source).topic}")
     source.cli.run("config unset group/failing errors.deadletterqueue.topic.name")
@@ -201,7 +207,7 @@ def _stops_and_refills(mirror: Mirror, topic: Topic, problem: str, kept: list[st
 
 
 @of(KAFKA)
-def test_a_source_that_lost_its_tail_stops_the_mirror(source: Site, here: Site) -> None:
+def test_a_source_that_lost_its_latest_records_stops_the_mirror(source: Site, here: Site) -> None:
     topic = Topic(source)
     topic.append("kept")
     (segment,) = source.cluster.data_dir(1).glob(f"{topic.topic}-0/*.log")
@@ -237,7 +243,7 @@ def test_a_source_on_an_old_copy_of_its_disk_stops_the_mirror(start: Start, here
 
 
 @pytest.mark.kafka_home
-def test_a_source_that_lost_its_groups_is_a_problem(start: Start, here: Site) -> None:
+def test_a_mirror_reports_a_problem_if_its_source_lost_its_consumer_groups(start: Start, here: Site) -> None:
     source = start(KAFKA, brokers=1)
     GroupOffset(topic := Topic(source)).commit(0)
     mirror = Mirror(source, here, topic).wait()
@@ -245,7 +251,7 @@ def test_a_source_that_lost_its_groups_is_a_problem(start: Start, here: Site) ->
     mirror.reports("problems", "the source has lost __consumer_offsets")
 
 
-def test_an_undeleted_copy_has_all_records_and_no_open_transaction(source: Site, start: Start) -> None:
+def test_an_undeleted_mirror_topic_has_all_records_and_no_open_transaction(source: Site, start: Start) -> None:
     topic, here = Topic(source), start(extra={"log.segment.delete.delay.ms": "600000"}, brokers=1)
     (producer := Producer(source, V2).start()).send(topic, "open")
     topic.append("plain")
@@ -257,7 +263,7 @@ def test_an_undeleted_copy_has_all_records_and_no_open_transaction(source: Site,
     assert copy.read() == ["plain", "new"]
 
 
-def test_other_topics_can_be_selected(source: Site, here: Site) -> None:
+def test_the_topic_selection_of_a_mirror_can_be_changed(source: Site, here: Site) -> None:
     first, second = Topic(source), Topic(source)
     keys = first.fill(1)
     second.fill(10)
@@ -270,7 +276,7 @@ def test_other_topics_can_be_selected(source: Site, here: Site) -> None:
     assert first.at(here).keys() == keys
 
 
-def test_an_unclean_election_stops_the_mirror(start: Start, here: Site) -> None:
+def test_an_unclean_election_at_the_source_stops_the_mirror(start: Start, here: Site) -> None:
     source = start(brokers=2, controllers=1)
     topic = Topic(source, {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"})
     topic.append("kept")
@@ -285,7 +291,7 @@ def test_an_unclean_election_stops_the_mirror(start: Start, here: Site) -> None:
 
 
 @of(KAFKA, OTTLA)
-def test_a_recreated_topic_stops_the_mirror(source: Site, here: Site) -> None:
+def test_a_topic_recreated_at_the_source_stops_the_mirror(source: Site, here: Site) -> None:
     topic, other = Topic(source, {"retention.ms": "-1"}), Topic(source)
     topic.append("old")
     (group := GroupOffset(topic)).commit(1)
@@ -304,7 +310,7 @@ def test_a_recreated_topic_stops_the_mirror(source: Site, here: Site) -> None:
 
 
 @of(KAFKA, OTTLA)
-def test_a_pause_beyond_delete_retention_stops_the_mirror(source: Site, here: Site) -> None:
+def test_a_pause_longer_than_delete_retention_ms_stops_the_mirror(source: Site, here: Site) -> None:
     topic = Topic(source, COMPACT)
     topic.append("a=1")
     mirror = Mirror(source, here, topic).wait()
@@ -319,7 +325,7 @@ def test_a_pause_beyond_delete_retention_stops_the_mirror(source: Site, here: Si
 
 
 @of(KAFKA)
-def test_an_idle_topic_is_copied_again_each_time_it_is_deleted(source: Site, here: Site) -> None:
+def test_an_idle_mirrored_topic_is_copied_again_each_time_its_copy_is_deleted(source: Site, here: Site) -> None:
     topic = Topic(source)
     topic.append("first")
     topic.append("second")

@@ -85,7 +85,7 @@ def _catch_up(mirror: Mirror) -> Mirror:
     return mirror
 
 
-def test_a_planned_move_under_load_and_failures(start: Start, apps: Applications) -> None:
+def test_a_planned_migration_from_kafka_is_exact_under_load_and_failures(start: Start, apps: Applications) -> None:
     source, here = start(KAFKA), start()
     count, jobs = _Count(apps, source), Topic(source)
     prices = Topic(source, librdkafka.COMPACT | {"max.compaction.lag.ms": "200"})
@@ -123,7 +123,9 @@ def test_a_planned_move_under_load_and_failures(start: Start, apps: Applications
 
 
 @pytest.mark.parametrize("number", [0, 1, *(pytest.param(it, marks=pytest.mark.long) for it in range(2, 10))])
-def test_a_forced_move_after_kafka_dies_in_mid_transaction(start: Start, apps: Applications, number: int) -> None:
+def test_a_forced_migration_is_exact_after_kafka_dies_during_a_transaction(
+    start: Start, apps: Applications, number: int
+) -> None:
     source, here = start(KAFKA), start()
 
     def commits(side: str) -> list[int]:
@@ -159,7 +161,7 @@ def test_a_forced_move_after_kafka_dies_in_mid_transaction(start: Start, apps: A
     count.finish(here)
 
 
-def test_a_move_into_a_tiered_cluster_outlasts_the_loss_of_all_disks(
+def test_data_migrated_into_a_tiered_cluster_survives_the_loss_of_all_disks(
     start: Start, rig: Rig, proxy: StoreProxy, apps: Applications
 ) -> None:
     source, here = start(KAFKA), rig.start(BACKUP)

@@ -29,7 +29,9 @@ def _producer_id(topic: Topic) -> int:
 
 
 @of(KAFKA, OTTLA)
-def test_retries_are_stored_once_zombies_stay_fenced_and_no_id_is_reused(source: Site, start: Start) -> None:
+def test_after_a_promotion_retries_are_deduplicated_zombies_fenced_and_producer_ids_new(
+    source: Site, start: Start
+) -> None:
     topic, here = Topic(source), start(brokers=1)
     used = [_producer_id(topic) for _ in range(5)]
     sent = [batch([f"old-{it}"], it, 0, 0) for it in used]
@@ -63,7 +65,7 @@ def test_retries_are_stored_once_zombies_stay_fenced_and_no_id_is_reused(source:
 
 
 @of(KAFKA, OTTLA)
-def test_producers_and_consumers_go_on_although_the_sources_epochs_are_higher(source: Site, start: Start) -> None:
+def test_clients_continue_after_a_promotion_although_the_source_had_higher_epochs(source: Site, start: Start) -> None:
     topic, here = Topic(source), start(brokers=1)
     producers = [Producer(source, versions).start() for versions in (V1, V2)]
     topic.append("first")
@@ -99,7 +101,7 @@ def test_producers_and_consumers_go_on_although_the_sources_epochs_are_higher(so
 
 
 @of(KAFKA, OTTLA)
-def test_groups_of_every_kind_resume_exactly(source: Site, here: Site) -> None:
+def test_groups_of_every_type_resume_at_their_offsets_after_a_promotion(source: Site, here: Site) -> None:
     topic = Topic(source)
     queue = Queue(topic, 10)
     values, groups = topic.read(), {kind: unique(kind) for kind in ("classic", "consumer")}
@@ -120,7 +122,9 @@ def test_groups_of_every_kind_resume_exactly(source: Site, here: Site) -> None:
 
 
 @of(KAFKA, OTTLA)
-def test_an_active_group_keeps_its_offsets_and_none_is_past_the_end(source: Site, here: Site) -> None:
+def test_a_mirror_keeps_the_offsets_of_an_active_group_and_imports_none_past_the_log_end(
+    source: Site, here: Site
+) -> None:
     topic = Topic(source)
     topic.fill(10)
     active, ahead = GroupOffset(topic), GroupOffset(topic)
@@ -138,7 +142,9 @@ def test_an_active_group_keeps_its_offsets_and_none_is_past_the_end(source: Site
     assert [GroupOffset(copy, it.group).stable() for it in (active, ahead)] == [3, 10]
 
 
-def test_a_commit_on_the_copy_outlasts_a_later_one_on_the_source(source: Site, here: Site) -> None:
+def test_an_offset_committed_on_the_mirror_is_not_overwritten_by_a_later_one_on_the_source(
+    source: Site, here: Site
+) -> None:
     topic = Topic(source)
     topic.fill(10)
     mirror, theirs = Mirror(source, here, topic), GroupOffset(topic)
@@ -148,7 +154,7 @@ def test_a_commit_on_the_copy_outlasts_a_later_one_on_the_source(source: Site, h
     assert own.stable() == 8
 
 
-def test_a_promotion_waits_for_a_group_that_has_joined_too_early(source: Site, here: Site) -> None:
+def test_a_promotion_waits_for_a_group_that_joined_the_mirror_cluster_too_early(source: Site, here: Site) -> None:
     topic = Topic(source)
     topic.fill(10)
     (group := GroupOffset(topic)).commit(2)
@@ -164,7 +170,9 @@ def test_a_promotion_waits_for_a_group_that_has_joined_too_early(source: Site, h
     assert GroupOffset(topic.at(here), group.group).stable() == 7
 
 
-def test_what_a_source_may_hold_holds_up_no_promotion(start: Start, here: Site) -> None:
+def test_oversized_group_ids_and_offset_metadata_at_the_source_do_not_block_a_promotion(
+    start: Start, here: Site
+) -> None:
     source = start(extra={"offset.metadata.max.bytes": "8192"}, brokers=1)
     group = GroupOffset(topic := Topic(source))
     entry = topic.entry(CommittedOffset=0, CommittedLeaderEpoch=-1, CommittedMetadata="m" * 8000)
@@ -178,7 +186,7 @@ def test_what_a_source_may_hold_holds_up_no_promotion(start: Start, here: Site) 
     assert GroupOffset(topic.at(here), group.group).stable() == 0
 
 
-def test_the_copy_of_a_deleted_topic_is_promoted_whole(source: Site, here: Site) -> None:
+def test_a_promotion_keeps_the_copied_records_of_a_topic_deleted_at_the_source(source: Site, here: Site) -> None:
     topic, other = Topic(source), Topic(source)
     topic.fill(3000)
     mirror = Mirror(source, here, topic, other, options="--throttle 30000")
@@ -190,7 +198,7 @@ def test_the_copy_of_a_deleted_topic_is_promoted_whole(source: Site, here: Site)
 
 
 @pytest.mark.parametrize("options", ["--force", "--force --accept-incomplete"])
-def test_force_leaves_no_group_beyond_the_records(source: Site, here: Site, options: str) -> None:
+def test_a_forced_promotion_leaves_no_group_offset_beyond_the_log_end(source: Site, here: Site, options: str) -> None:
     topic, unwanted = Topic(source), Topic(source)
     topic.fill(10)
     mirror, copy = Mirror(source, here, topic, unwanted, options="--throttle 30000").wait(), topic.at(here)
@@ -209,7 +217,7 @@ def test_force_leaves_no_group_beyond_the_records(source: Site, here: Site, opti
 
 
 @of(KAFKA, OTTLA)
-def test_the_registry_serves_the_sources_schemas(source: Site, start: Start) -> None:
+def test_the_schema_registry_of_a_mirror_serves_the_sources_schemas(source: Site, start: Start) -> None:
     schema, here = rest.record(id="long"), start(extra=REGISTRY, brokers=1)
     if isinstance(source.cluster, kafka.KafkaNodes):
         source.cli.run(f"topic create {rest.TOPIC} -p 1 -c cleanup.policy=compact")
@@ -227,7 +235,9 @@ def test_the_registry_serves_the_sources_schemas(source: Site, start: Start) -> 
     assert registry.register("payments-value", rest.record(amount="long")) > number
 
 
-def test_force_completes_a_half_marked_commit_and_aborts_an_open_transaction(start: Start, here: Site) -> None:
+def test_a_forced_promotion_completes_a_partly_copied_commit_and_aborts_an_open_transaction(
+    start: Start, here: Site
+) -> None:
     source = start()
     marked, unmarked = Topic(source), Topic(source, {"min.insync.replicas": "3"})
     producers, groups = [Producer(source, V1).start() for _ in range(2)], [GroupOffset(marked) for _ in range(2)]
@@ -255,7 +265,7 @@ def test_force_completes_a_half_marked_commit_and_aborts_an_open_transaction(sta
     assert copy.read() == ["committed", "new"]
 
 
-def test_force_without_a_cut_needs_consent(source: Site, here: Site) -> None:
+def test_a_forced_promotion_before_the_first_consistent_cut_needs_accept_incomplete(source: Site, here: Site) -> None:
     topic = Topic(source)
     keys = topic.fill(3000)
     mirror = Mirror(source, here, topic, options="--throttle 30000")
@@ -268,7 +278,7 @@ def test_force_without_a_cut_needs_consent(source: Site, here: Site) -> None:
     mirror.reports("problems", "not copied before the promotion")
 
 
-def test_a_restore_after_a_forced_promotion_has_nothing_beyond_the_cut(source: Site, rig: Rig) -> None:
+def test_a_restore_after_a_forced_promotion_does_not_bring_back_truncated_records(source: Site, rig: Rig) -> None:
     topic, here, producer = Topic(source), rig.start(BACKUP), Producer(source, V2).start()
     keys, group = topic.fill(100), GroupOffset(topic)
     group.commit(42)
@@ -292,7 +302,7 @@ def test_a_restore_after_a_forced_promotion_has_nothing_beyond_the_cut(source: S
     assert copy.keys() == keys
 
 
-def test_a_promoted_standby_is_mirrored_back(start: Start) -> None:
+def test_a_promoted_cluster_can_be_mirrored_back_to_its_former_source(start: Start) -> None:
     first, second = start(brokers=1), start(brokers=1)
     topic, producer = Topic(first), Producer(first, V2).start()
     keys, group = [], GroupOffset(topic).group
@@ -321,7 +331,9 @@ def test_a_promoted_standby_is_mirrored_back(start: Start) -> None:
 
 @of(KAFKA, OTTLA)
 @pytest.mark.parametrize("missed", ["tombstone", "abort"])
-def test_a_copy_that_missed_what_compaction_removed_is_not_promoted(source: Site, here: Site, missed: str) -> None:
+def test_a_mirror_that_missed_a_tombstone_or_marker_removed_by_compaction_is_not_promoted(
+    source: Site, here: Site, missed: str
+) -> None:
     topic, producer = Topic(source, COMPACT), Producer(source, V2).start()
     producer.send(topic, "a=gone")
     if missed == "tombstone":
@@ -350,7 +362,7 @@ def test_a_copy_that_missed_what_compaction_removed_is_not_promoted(source: Site
 
 
 @of(KAFKA, OTTLA)
-def test_a_missed_abort_is_noticed_although_its_key_was_written_again(source: Site, here: Site) -> None:
+def test_a_mirror_detects_a_missed_abort_marker_although_the_key_was_written_again(source: Site, here: Site) -> None:
     topic, producer = Topic(source, COMPACT), Producer(source, V1).start()
     producer.send(topic, "a=aborted")
     (mirror := Mirror(source, here, topic).wait()).pause()
@@ -383,7 +395,7 @@ def _hold_cut(mirror: Mirror, scratch: Topic) -> None:
 
 
 @of(KAFKA, OTTLA)
-def test_a_stuck_topic_holds_back_only_the_partitions_of_its_transactions(source: Site, rig: Rig) -> None:
+def test_a_stuck_mirror_topic_delays_only_partitions_that_share_transactions_with_it(source: Site, rig: Rig) -> None:
     plain, early, late, scratch = copied = [Topic(source) for _ in range(4)]
     (producer := Producer(source, V2).start()).send(early, "open at the cut")
     mirror = Mirror(source, here := rig.start(brokers=1), *copied).wait()
@@ -403,7 +415,9 @@ def test_a_stuck_topic_holds_back_only_the_partitions_of_its_transactions(source
     assert {it["topic"] for it in here.cli.json("stray list")} >= {early.topic, late.topic}
 
 
-def test_a_share_group_that_read_beyond_the_cut_gets_all_new_records(source: Site, here: Site) -> None:
+def test_a_share_group_that_read_records_truncated_by_a_forced_promotion_skips_no_new_record(
+    source: Site, here: Site
+) -> None:
     topic, scratch, group, producer = Topic(source), Topic(source), unique("queue"), Producer(source, V2).start()
     mirror = Mirror(source, here, topic, scratch).wait()
     here.cli.run(f"config set group/{group} share.auto.offset.reset=earliest")
@@ -417,7 +431,7 @@ def test_a_share_group_that_read_beyond_the_cut_gets_all_new_records(source: Sit
     assert consume(here, "share", group, topic.topic, 1) == values
 
 
-def test_no_node_serves_a_schema_from_beyond_the_cut_and_its_id_is_not_used_again(start: Start) -> None:
+def test_a_schema_truncated_by_a_forced_promotion_is_not_served_and_its_id_is_not_reused(start: Start) -> None:
     source, here = start(extra=REGISTRY, brokers=1), start(extra=REGISTRY)
     theirs, own, scratch = rest.nodes(source.cluster)[1], rest.nodes(here.cluster), Topic(source)
     theirs.register("first-value", rest.record(first="long"))
@@ -432,7 +446,7 @@ def test_no_node_serves_a_schema_from_beyond_the_cut_and_its_id_is_not_used_agai
 
 
 @pytest.mark.parametrize("is_promoted", [False, True])
-def test_deleting_a_mirror_keeps_the_quotas_that_another_needs(start: Start, is_promoted: bool) -> None:
+def test_deleting_a_mirror_keeps_the_quotas_that_another_mirror_copied_too(start: Start, is_promoted: bool) -> None:
     source, here = start(brokers=1), start(brokers=1)
     source.cli.run("quota set --user alice consumer_byte_rate=5000000")
     first, second = (Mirror(source, here, Topic(source), options="--all-access").wait() for _ in range(2))
@@ -442,7 +456,7 @@ def test_deleting_a_mirror_keeps_the_quotas_that_another_needs(start: Start, is_
     assert here.cli.json("quota list") == source.cli.json("quota list")
 
 
-def test_a_group_that_does_not_fit_in_memory_prevents_no_forced_promotion(start: Start) -> None:
+def test_groups_too_large_for_the_state_limit_do_not_block_a_forced_promotion(start: Start) -> None:
     source, here = start(brokers=1), start(extra={"ottla.state.bytes.max": str(1 << 20)}, brokers=1)
     (topic := Topic(source)).fill(10)
     for number in range(30):
@@ -454,7 +468,7 @@ def test_a_group_that_does_not_fit_in_memory_prevents_no_forced_promotion(start:
     assert GroupOffset(topic.at(here), group.group).stable() == 7
 
 
-def test_force_moves_back_a_group_whose_offsets_exceed_one_batch(start: Start) -> None:
+def test_a_forced_promotion_rewinds_a_group_whose_offsets_need_several_batches(start: Start) -> None:
     source, here, name = start(brokers=1), start(brokers=1), unique("wide")
     source.cli.run(f"topic create {name} -p 50")
     mirror = Mirror(source, here, topic := Topic(source, topic=name)).wait()
@@ -472,7 +486,7 @@ def test_force_moves_back_a_group_whose_offsets_exceed_one_batch(start: Start) -
     assert offsets() == [0] * 50
 
 
-def test_force_waits_for_a_transaction_with_an_offset_beyond_the_cut(start: Start) -> None:
+def test_a_forced_promotion_waits_for_a_transactional_offset_commit_that_it_must_rewind(start: Start) -> None:
     source, here = start(brokers=1), start(brokers=1)
     (topic := Topic(source)).fill(10)
     mirror, group = Mirror(source, here, topic).wait(), GroupOffset(topic.at(here))

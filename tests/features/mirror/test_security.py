@@ -76,7 +76,7 @@ def here(request: pytest.FixtureRequest, binary: Path) -> Iterator[Site]:
         yield Site(cluster)
 
 
-def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, here: Site, binary: Path) -> None:
+def test_a_mirror_copies_acls_quotas_and_users_and_reveals_no_password(source: Site, here: Site, binary: Path) -> None:
     topic, theirs = Topic(source), source.cluster
     topic.fill(10)
     selection, config = f"--source {theirs.users} --topics {topic.topic}", f"--source-config {theirs.login('mirror')}"
@@ -125,7 +125,7 @@ def test_the_acl_that_stops_the_writers_of_the_source_is_not_copied(source: Site
     assert (write(source), write(here), here.cluster.count_acls()) == (_DENIED, set(), acls)
 
 
-def test_a_tenant_can_neither_create_a_mirror_nor_harm_one(
+def test_an_unprivileged_user_can_neither_create_nor_disturb_a_mirror(
     request: pytest.FixtureRequest, binary: Path, source: Site
 ) -> None:
     GroupOffset(topic := Topic(source)).commit(0)

@@ -16,7 +16,9 @@ from harness.protocol.versions import V2
 pytestmark = pytest.mark.full
 
 
-def test_a_copy_that_is_wholly_in_the_bucket_notices_a_diverged_source(start: Start, rig: Rig, tmp_path: Path) -> None:
+def test_a_mirror_whose_records_are_all_tiered_detects_that_its_source_diverged(
+    start: Start, rig: Rig, tmp_path: Path
+) -> None:
     source, here = start(brokers=1), rig.start(brokers=1)
     topic, disk = Topic(source), source.cluster.data_dir(1)
     source.cluster.stop(1)
@@ -36,7 +38,7 @@ def test_a_copy_that_is_wholly_in_the_bucket_notices_a_diverged_source(start: St
     mirror.reports("problems", "diverged")
 
 
-def test_the_backup_goes_on_while_a_compacted_copy_is_behind(source: Site, rig: Rig) -> None:
+def test_backups_continue_while_a_mirrored_compacted_topic_lags(source: Site, rig: Rig) -> None:
     topic, here = Topic(source, COMPACT), rig.start(BACKUP, brokers=1)
     topic.append("a=replaced")
     topic.fill(1000)
@@ -48,7 +50,7 @@ def test_the_backup_goes_on_while_a_compacted_copy_is_behind(source: Site, rig: 
     assert mirror.status()["lag_records"] > 0
 
 
-def test_a_restored_standby_returns_to_its_cut(source: Site, rig: Rig) -> None:
+def test_a_restored_mirror_cluster_is_truncated_to_its_consistent_cut_when_promoted(source: Site, rig: Rig) -> None:
     topic, here, producer = Topic(source), rig.start(BACKUP, brokers=1), Producer(source, V2).start()
     keys, group = topic.fill(100), GroupOffset(topic)
     group.commit(42)

@@ -65,7 +65,7 @@ def test_lag_is_never_negative(cluster: OttlaProcesses, name: str) -> None:
     assert values(cluster, "kafka_consumer_lag_millis", topic=name) == [0, 0, 0]
 
 
-def test_a_partition_without_a_commit_has_no_series(cluster: OttlaProcesses, name: str) -> None:
+def test_a_partition_without_a_committed_offset_has_no_lag_metric(cluster: OttlaProcesses, name: str) -> None:
     """https://github.com/danielqsj/kafka_exporter/issues/28"""
     commit(cluster, name, name, 1)
     expect(cluster, _RECORDS, [2], topic=name)
@@ -87,7 +87,7 @@ def test_subscribed_partitions_without_a_commit_have_unknown_lag(cluster: OttlaP
     assert values(cluster, unknown, consumergroup=name) == [0]
 
 
-def test_a_transaction_marker_has_no_age(cluster: OttlaProcesses, name: str) -> None:
+def test_a_transaction_marker_does_not_count_for_the_lag_in_seconds(cluster: OttlaProcesses, name: str) -> None:
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name})
     producer.init_transactions(30)
     producer.begin_transaction()
@@ -100,7 +100,9 @@ def test_a_transaction_marker_has_no_age(cluster: OttlaProcesses, name: str) -> 
     expect(cluster, _SECONDS, [_hours(1)], topic=name)
 
 
-def test_the_age_starts_at_the_log_start(cluster: OttlaProcesses, name: str) -> None:
+def test_the_lag_in_seconds_is_measured_from_the_log_start_offset_at_the_earliest(
+    cluster: OttlaProcesses, name: str
+) -> None:
     commit(cluster, name, name, 0)
     expect(cluster, _SECONDS, [_hours(3)], topic=name)
     client = topics.admin(cluster.bootstrap)
@@ -110,7 +112,7 @@ def test_the_age_starts_at_the_log_start(cluster: OttlaProcesses, name: str) -> 
     assert values(cluster, "kafka_topic_partition_oldest_offset", topic=name) == [0, 0, 2]
 
 
-def test_deleted_groups_and_topics_lose_their_series(cluster: OttlaProcesses, name: str) -> None:
+def test_the_lag_metrics_of_deleted_groups_and_topics_disappear(cluster: OttlaProcesses, name: str) -> None:
     """https://github.com/omarsmak/kafka-consumer-lag-monitoring/issues/20"""
     commit(cluster, name, name, 1)
     commit(cluster, "remaining", name, 2)
@@ -123,7 +125,7 @@ def test_deleted_groups_and_topics_lose_their_series(cluster: OttlaProcesses, na
         expect(cluster, metric, [], topic=name)
 
 
-def test_a_partition_whose_records_expired_has_no_age(cluster: OttlaProcesses, name: str) -> None:
+def test_a_partition_whose_records_expired_has_no_lag_in_seconds(cluster: OttlaProcesses, name: str) -> None:
     """https://github.com/redpanda-data/redpanda/issues/30624"""
     commit(cluster, name, name, 1)
     expect(cluster, _SECONDS, [_hours(2)], topic=name)
@@ -134,7 +136,7 @@ def test_a_partition_whose_records_expired_has_no_age(cluster: OttlaProcesses, n
     assert values(cluster, _RECORDS, topic=name) == [2]
 
 
-def test_a_recreated_topic_starts_from_zero(cluster: OttlaProcesses, name: str) -> None:
+def test_the_lag_of_a_recreated_topic_starts_from_zero(cluster: OttlaProcesses, name: str) -> None:
     """https://github.com/seglo/kafka-lag-exporter/issues/197"""
     commit(cluster, name, name, 0, 1, 2)
     expect(cluster, _SECONDS, [_hours(3)], topic=name)
@@ -148,7 +150,7 @@ def test_a_recreated_topic_starts_from_zero(cluster: OttlaProcesses, name: str) 
     assert values(cluster, "kafka_topic_partition_current_offset", topic=name) == [1]
 
 
-def test_a_share_group_lags_from_its_start_offset(cluster: OttlaProcesses) -> None:
+def test_the_lag_of_a_share_group_is_measured_from_its_start_offset(cluster: OttlaProcesses) -> None:
     queue = Queue(Partition(Brokers(cluster)), 5)
     assert not queue.reset(2)
     expect(cluster, _RECORDS, [3], consumergroup=queue.group)

@@ -22,7 +22,7 @@ def cluster(start_cluster: Callable[..., OttlaProcesses]) -> OttlaProcesses:
     return cluster
 
 
-def test_a_long_poll_is_remote_time(cluster: OttlaProcesses) -> None:
+def test_the_wait_of_a_long_poll_fetch_counts_as_remote_time_in_the_request_metrics(cluster: OttlaProcesses) -> None:
     client = Client(cluster.address(1))
     client.succeed("Fetch", 12, **requests.fetch("t"), MinBytes=1, MaxWaitMs=600)
     # The connection has recorded a response before it reads the next request.

@@ -19,7 +19,7 @@ def _exporter_series(samples: list[str]) -> list[str]:
     return sorted(line.rpartition(" ")[0] for line in samples if line.startswith(prefixes))
 
 
-def test_each_series_is_on_one_node_across_a_failover(start_cluster: Start) -> None:
+def test_each_metric_series_is_exported_by_one_node_across_a_failover(start_cluster: Start) -> None:
     """https://github.com/danielqsj/kafka_exporter/issues/112, https://github.com/redpanda-data/kminion/pull/336"""
     cluster = start_cluster(FAST)
     topics.create(cluster.bootstrap, "orders", 3)
@@ -59,7 +59,7 @@ def test_the_lag_of_an_offline_partition_is_unknown(start_cluster: Start) -> Non
     assert values(cluster, "kafka_consumergroup_lag_sum") == []
 
 
-def test_a_topic_that_is_deleted_during_a_scrub_loses_its_series(start_cluster: Start) -> None:
+def test_the_metrics_of_a_topic_that_is_deleted_during_a_scrub_disappear(start_cluster: Start) -> None:
     cluster = start_cluster({"ottla.scrub.bytes.per.second.max": "4096"}, brokers=1)
     client = topics.admin(cluster.bootstrap)
     client.create_topics([NewTopic("scrubbed", 1, 1)])["scrubbed"].result(30)
@@ -70,7 +70,7 @@ def test_a_topic_that_is_deleted_during_a_scrub_loses_its_series(start_cluster: 
     expect(cluster, "kafka_server_brokertopicmetrics_bytesin_total", [], topic="scrubbed")
 
 
-def test_cardinality_can_be_limited(start_cluster: Start) -> None:
+def test_the_number_of_metric_series_can_be_limited(start_cluster: Start) -> None:
     excluded = {"ottla.metrics.exclude.topics": "__.*|order", "ottla.metrics.exclude.groups": "tmp-.*"}
     only = {1: {"ottla.metrics.partitions.enable": "false"}, 2: {"ottla.metrics.series.max": "5"}}
     cluster = start_cluster(FAST | excluded, only=only)

@@ -47,7 +47,9 @@ def _sampled(node: AuthorizedNode, group: str) -> str:
 
 
 @pytest.mark.parametrize(("groups", "size"), [(8, 256 << 10), (1_000, 0)], ids=["bytes", "partitions"])
-def test_subscriptions_hide_no_lag_of_another_tenant(node: AuthorizedNode, groups: int, size: int) -> None:
+def test_one_tenants_large_subscriptions_do_not_hide_the_lag_of_another_tenant(
+    node: AuthorizedNode, groups: int, size: int
+) -> None:
     node.admin.succeed("CreateTopics", 7, **requests.create_topic("wide", 100))
     node.ensure_topic("bob")
     alice = node.connect("alice")
@@ -57,7 +59,7 @@ def test_subscriptions_hide_no_lag_of_another_tenant(node: AuthorizedNode, group
     assert 'kafka_consumergroup_lag_sum{consumergroup="bob",topic="bob"} 0' in _sampled(node, "bob")
 
 
-def test_a_topology_counts_as_a_subscription(node: AuthorizedNode) -> None:
+def test_the_source_topics_of_a_streams_group_count_as_its_subscription_for_lag(node: AuthorizedNode) -> None:
     sources = [f"alice-{number}-" + "x" * 200 for number in range(1_500)]
     join = join_request("alice", "m", [dict(SourceTopics=sources)])
     node.connect("alice").succeed("StreamsGroupHeartbeat", 0, **join)

@@ -73,7 +73,9 @@ def comes_up(clone: Path, work: Path, micromamba_image: str, rust_files: dict[st
         cluster.compose("down", "--volumes", "--timeout", "0")
 
 
-def test_a_windows_clone_with_a_stand_in_for_cargo(binary: Path, micromamba_image: str, tmp_path: Path) -> None:
+def test_docker_compose_up_works_in_a_clone_with_autocrlf_and_a_fake_cargo(
+    binary: Path, micromamba_image: str, tmp_path: Path
+) -> None:
     run("git", "clone", "--quiet", "--config", "core.autocrlf=true", ROOT, tmp_path / "clone")
     assert "w/crlf" not in run("git", "-C", tmp_path / "clone", "ls-files", "--eol")
     (tmp_path / "cargo").write_text(STAND_IN)
@@ -83,7 +85,7 @@ def test_a_windows_clone_with_a_stand_in_for_cargo(binary: Path, micromamba_imag
     comes_up(tmp_path / "clone", tmp_path, micromamba_image, files)
 
 
-def test_the_real_build(micromamba_image: str, tmp_path: Path) -> None:
+def test_docker_compose_up_compiles_the_image_in_a_fresh_clone(micromamba_image: str, tmp_path: Path) -> None:
     toolchain = Path(run("rustc", "--print", "sysroot").strip())
     home = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"))
     # prepare.sh puts ~/.cargo/bin on the path, and rustc finds its libraries beside that.

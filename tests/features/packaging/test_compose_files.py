@@ -45,7 +45,7 @@ REFUSED = {
 }
 
 
-def test_every_file_is_run() -> None:
+def test_every_compose_file_has_a_test() -> None:
     assert sorted(file.stem for file in FILES.glob("*.yml")) == sorted([*WITH_VOLUME, *WITHOUT_VOLUME, *REFUSED])
 
 
@@ -79,17 +79,19 @@ def keeps_records(files: Project, options: str, restart: Callable[[Project], Non
 
 
 @pytest.mark.parametrize("name", WITH_VOLUME)
-def test_records_survive_down_and_up(project: Callable[..., Project], name: str) -> None:
+def test_records_survive_docker_compose_down_and_up(project: Callable[..., Project], name: str) -> None:
     keeps_records(project(FILES / f"{name}.yml"), WITH_VOLUME[name], down_and_up)
 
 
 @pytest.mark.parametrize("name", WITHOUT_VOLUME)
-def test_records_survive_stop_and_start(project: Callable[..., Project], name: str) -> None:
+def test_records_survive_docker_compose_stop_and_start(project: Callable[..., Project], name: str) -> None:
     keeps_records(project(FILES / f"{name}.yml"), WITHOUT_VOLUME[name], stop_and_start)
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_the_node_stops_with_the_line_to_change(project: Callable[..., Project], name: str) -> None:
+def test_an_unsupported_compose_file_stops_the_node_with_the_setting_to_change(
+    project: Callable[..., Project], name: str
+) -> None:
     files, (services, line) = project(FILES / f"{name}.yml").up(), REFUSED[name]
     for service in services:
         assert line in files.refusal(service)

@@ -76,7 +76,7 @@ def test_a_mounted_properties_file_is_read(project: Make, tmp_path: Path, direct
     assert "num.partitions=none" in files.up().refusal()
 
 
-def test_a_configuration_that_cannot_be_read_is_not_passed_over(project: Make, tmp_path: Path) -> None:
+def test_an_unreadable_config_file_stops_the_container(project: Make, tmp_path: Path) -> None:
     (tmp_path / "config").mkdir(mode=0o700)
     refusal = project(single("./config:/mnt/shared/config")).up().refusal()
     assert "look for /mnt/shared/config/server.properties: Permission denied" in refusal
@@ -92,7 +92,7 @@ def test_any_user_can_use_a_new_volume(project: Make, settings: dict) -> None:
     assert_kept(files)
 
 
-def test_a_volume_keeps_its_data_when_it_moves_or_gets_an_empty_neighbour(project: Make) -> None:
+def test_data_survives_when_a_volume_is_mounted_elsewhere_or_an_empty_one_is_added(project: Make) -> None:
     # Version 0.2.0 kept its files at the root of this volume too.
     written(project(single("one:/var/lib/ottla"))).down()
     files = project(single("one:/bitnami", f"two:{CP}"))
@@ -127,7 +127,9 @@ def test_kafkas_data_is_left_untouched(project: Make, tmp_path: Path, meta: str)
     assert sorted(data.parent.parent.rglob("*")) == before
 
 
-def test_a_directory_of_another_user_is_refused_with_the_line_to_add(project: Make, tmp_path: Path) -> None:
+def test_a_data_directory_of_another_user_is_refused_with_the_compose_line_that_fixes_it(
+    project: Make, tmp_path: Path
+) -> None:
     (tmp_path / "host/lost+found").mkdir(mode=0o700)
     (tmp_path / "host").chmod(0o755)
     owner, mount = str(tmp_path.stat().st_uid), f"${{HOST_DIRECTORY}}:{CP}"
@@ -136,7 +138,7 @@ def test_a_directory_of_another_user_is_refused_with_the_line_to_add(project: Ma
 
 
 @pytest.mark.root
-def test_lost_and_found_is_ignored(project: Make, tmp_path: Path) -> None:
+def test_a_lost_and_found_directory_in_the_volume_is_ignored(project: Make, tmp_path: Path) -> None:
     (tmp_path / "host/lost+found").mkdir(mode=0o700)
     files = written(project(single(f"${{HOST_DIRECTORY}}:{CP}")))
     files.down()
@@ -144,7 +146,9 @@ def test_lost_and_found_is_ignored(project: Make, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("ids", [("0", "1"), ("-1", "-1")], ids=["0-and-1", "generated"])
-def test_of_two_brokers_with_one_zookeeper_one_stops(project: Make, ids: tuple[str, str]) -> None:
+def test_one_of_two_brokers_with_the_same_zookeeper_connect_refuses_to_start(
+    project: Make, ids: tuple[str, str]
+) -> None:
     files = project(with_zookeeper(a={"KAFKA_BROKER_ID": ids[0]}, b={"KAFKA_BROKER_ID": ids[1]})).up()
 
     def exited() -> list[str]:
@@ -157,7 +161,7 @@ def test_of_two_brokers_with_one_zookeeper_one_stops(project: Make, ids: tuple[s
     files.wait_ready("b" if loser == "a" else "a")
 
 
-def test_a_broker_of_kafka_counts_and_another_chroot_does_not(project: Make) -> None:
+def test_a_kafka_broker_in_the_same_zookeeper_chroot_prevents_the_start(project: Make) -> None:
     files = project(with_zookeeper(a={}, b={"KAFKA_ZOOKEEPER_CONNECT": "zookeeper:2181/other"})).up("zookeeper")
     shell = ["java", "-cp", "/usr/share/java/*", "org.apache.zookeeper.ZooKeeperMain"]
     files.execute("zookeeper", "sh", "-c", "until nc -z localhost 2181; do sleep 0.5; done")
@@ -166,7 +170,7 @@ def test_a_broker_of_kafka_counts_and_another_chroot_does_not(project: Make) -> 
     assert "another broker uses ZooKeeper" in files.refusal("a")
 
 
-def test_a_killed_broker_outlasts_its_own_session(project: Make) -> None:
+def test_a_killed_broker_restarts_although_its_old_zookeeper_session_still_exists(project: Make) -> None:
     files = written(project(with_zookeeper(kafka={})))
     files.compose("kill", "kafka")
     assert_kept(files)
@@ -176,7 +180,7 @@ def test_a_killed_broker_outlasts_its_own_session(project: Make) -> None:
     assert files.read() == RECORDS
 
 
-def test_without_zookeeper_only_broker_1_starts(project: Make) -> None:
+def test_if_zookeeper_is_unreachable_only_broker_1_starts(project: Make) -> None:
     files = project(with_zookeeper(a={"KAFKA_BROKER_ID": "0"}, b={"KAFKA_BROKER_ID": "1"})).up("a", "b")
     files.wait_ready("b")
     assert "running as a single node" in files.log("b")
@@ -184,7 +188,7 @@ def test_without_zookeeper_only_broker_1_starts(project: Make) -> None:
 
 
 @pytest.mark.parametrize(("owner", "target"), [(1001, "/bitnami/kafka"), (1000, CP)])
-def test_a_directory_of_the_original_images_user_is_used_as_that_user(
+def test_the_container_runs_as_the_user_of_the_kafka_image_that_owns_the_data_directory(
     project: Make, tmp_path: Path, owner: int, target: str
 ) -> None:
     (tmp_path / "data").mkdir(mode=0o700)

@@ -127,7 +127,9 @@ def test_the_current_version_has_release_notes(tmp_path: Path) -> None:
     ("1.2.4", "v1.2.4", REPOSITORY, "no section '## 1.2.4'"),
     ("1.2.3", "v1.2.3", "", "IMAGE_REPOSITORY"),
 ], ids=["tag", "changelog", "repository"])
-def test_a_mistake_stops_the_release(tmp_path: Path, version: str, tag: str, repository: str, message: str) -> None:
+def test_an_invalid_version_tag_or_image_name_stops_the_release(
+    tmp_path: Path, version: str, tag: str, repository: str, message: str
+) -> None:
     release = release_of(version, tmp_path)
     release.environment["IMAGE_REPOSITORY"] = repository
     done = release("check", tag)
@@ -164,7 +166,7 @@ def test_an_archive_whose_binary_fails_stops_the_release(tmp_path: Path) -> None
 
 
 @pytest.mark.full
-def test_the_archive_passes_the_test_of_a_release(archive: Path, tmp_path: Path) -> None:
+def test_the_archive_passes_the_release_smoke_test(archive: Path, tmp_path: Path) -> None:
     done = Release(DEPLOY, tmp_path)("test", f"v{VERSION}", archive.parent)
     assert done.returncode == 0 and "PASSED" in done.stdout, done.stdout + done.stderr
 
@@ -214,7 +216,7 @@ def test_a_binary_that_needs_a_newer_glibc_gets_no_image(tmp_path: Path) -> None
 @pytest.mark.full
 @pytest.mark.docker
 @pytest.mark.timeout(1200)
-def test_up_returns_when_the_cluster_serves(binary: Path) -> None:
+def test_the_up_script_returns_only_when_the_cluster_serves_requests(binary: Path) -> None:
     containers.build_image(binary)
     cluster = containers.OttlaContainers()
     try:

@@ -138,12 +138,14 @@ def check(files: Project, service: str, client: Client) -> None:
     assert done.returncode == 1 and re.search(refusal, done.stdout), f"{client}: {done.stdout}"
 
 
-def test_every_file_is_run() -> None:
+def test_every_secured_compose_file_has_a_test() -> None:
     assert sorted(file.stem for file in FILES.glob("*.yml")) == sorted(CLIENTS)
 
 
 @pytest.mark.parametrize("name", CLIENTS)
-def test_the_same_clients_are_served_and_refused(project: Callable[..., Project], stores: Path, name: str) -> None:
+def test_the_image_accepts_and_refuses_the_same_clients_as_the_original_compose_file(
+    project: Callable[..., Project], stores: Path, name: str
+) -> None:
     file = FILES / f"{name}.yml"
     if name in STOPS:
         line, replacement = STOPS[name]

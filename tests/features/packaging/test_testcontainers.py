@@ -99,7 +99,7 @@ def assert_serves(container: DockerContainer, port: int, began: float) -> None:
 
 
 @pytest.mark.parametrize("mode", ["zookeeper", "kraft"])
-def test_pythons_module(image: str, port: int, mode: str) -> None:
+def test_the_python_testcontainers_module_starts_the_image(image: str, port: int, mode: str) -> None:
     container = KafkaContainer(image).with_kraft() if mode == "kraft" else KafkaContainer(image)
     publish(container, container.port, port)
     began = time.monotonic()
@@ -112,7 +112,7 @@ def test_pythons_module(image: str, port: int, mode: str) -> None:
 
 
 @pytest.mark.parametrize("name", JAVA)
-def test_the_steps_of_a_java_module(image: str, port: int, name: str) -> None:
+def test_the_steps_of_the_java_testcontainers_modules_start_the_image(image: str, port: int, name: str) -> None:
     variables, lines, awaited = JAVA[name]
     container = DockerContainer(image, env=dict(variables))
     publish(container, 9092, port)
@@ -133,7 +133,7 @@ def test_the_steps_of_a_java_module(image: str, port: int, name: str) -> None:
         assert_serves(container, port, began)
 
 
-def test_the_log_lines_wait_until_the_node_serves(image: str) -> None:
+def test_the_log_lines_that_testcontainers_awaits_appear_only_when_the_node_serves(image: str) -> None:
     variables = KRAFT | {
         "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9092,BROKER://localhost:9093",
         "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9094,2@localhost:9095",

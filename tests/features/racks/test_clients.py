@@ -68,7 +68,7 @@ def test_a_consumer_reads_from_its_rack(
 
 @pytest.mark.parametrize("client", CLIENTS)
 @pytest.mark.parametrize("fault", ["drain", "stop", "kill"])
-def test_a_consumer_leaves_a_follower_that_goes_away(
+def test_a_consumer_returns_to_the_leader_when_its_follower_goes_away(
     start_cluster: Callable[..., OttlaProcesses], workspace: Path, client: str, fault: str
 ) -> None:
     cluster = start(start_cluster)
@@ -86,7 +86,7 @@ def test_a_consumer_leaves_a_follower_that_goes_away(
         check(group, load)
 
 
-def test_the_command_reads_from_its_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_ottla_consume_reads_from_a_replica_in_its_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start(start_cluster)
     with SteadyLoad(cluster.bootstrap, "t", PARTITIONS, 500) as load:
         until("records", 60, lambda: load.acks.acked >= 300)

@@ -74,12 +74,14 @@ def test_the_console_shows_what_a_follower_serves(start_cluster: Callable[..., O
     until("the traffic", 30, is_shown, poll_s=0.2)
 
 
-def test_without_a_selector_the_leader_serves_every_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_without_a_replica_selector_the_leader_serves_every_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:
     row = fetch(start(start_cluster, {}), 1, RackId="b")
     assert row["PreferredReadReplica"] == -1 and row["Records"]
 
 
-def test_no_redirect_to_a_broker_without_the_listener(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_a_fetch_is_not_redirected_to_a_broker_without_the_clients_listener(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start(start_cluster, SELECTOR)
     cluster.stop(2)
     node, port = cluster.nodes[2], free_block(1)
@@ -98,7 +100,9 @@ def test_no_redirect_to_a_broker_without_the_listener(start_cluster: Callable[..
     assert row["PreferredReadReplica"] == -1 and row["Records"]
 
 
-def test_without_the_quorum_consumers_end_up_at_the_leader(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_without_a_controller_quorum_consumers_fall_back_to_the_leader(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start(start_cluster, SELECTOR)
     wait_for_redirect(cluster)
     cluster.kill(101)

@@ -20,7 +20,9 @@ NAME, PARTITIONS, LIMIT_S = "migration", 12, 60
 
 
 @pytest.mark.parametrize("assignor", ["range", "cooperative-sticky"])
-def test_migration_with_failovers(start_cluster: Callable[..., LocalCluster], workspace: Path, assignor: str) -> None:
+def test_a_group_migrates_to_the_consumer_protocol_and_back_across_coordinator_failovers(
+    start_cluster: Callable[..., LocalCluster], workspace: Path, assignor: str
+) -> None:
     java.classes()  # Compile before any time limit runs.
     cluster = start_cluster(server_timeouts(30_000) | {"offsets.topic.num.partitions": "1"})
     topics.create(cluster.bootstrap, NAME, PARTITIONS)

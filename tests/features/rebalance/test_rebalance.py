@@ -47,7 +47,7 @@ RATE = 1_000
     pytest.param(8, 24, 1, ("consumer",), True, id="consumer-protocol", marks=pytest.mark.full),
     pytest.param(20, 48, 2, tuple(PROTOCOLS), False, id="20-members", marks=pytest.mark.long),
 ])
-def test_rebalances_under_load(
+def test_rebalances_under_load_skip_no_record_and_give_no_partition_two_owners(
     start_cluster: Callable[..., Cluster], console: Console, workspace: Path,
     members: int, partitions: int, rounds: int, protocols: Sequence[str], together: bool,
 ) -> None:

@@ -27,7 +27,7 @@ def _refers(name: str, subject: str, version: int = 1) -> dict:
     return {"references": [{"name": name, "subject": subject, "version": version}]}
 
 
-def test_routing(rest: Rest) -> None:
+def test_the_registry_routes_unusual_paths_and_returns_the_right_errors(rest: Rest) -> None:
     assert rest("GET /") == {}
     assert rest("GET /associations/resources/-/orders?resourceType=topic") == []  # Karapace #1273
     assert (rest.error("GET /nothing"), rest.error("PUT /subjects")) == (404, 405)
@@ -55,7 +55,7 @@ def test_equal_schemas_share_an_id(rest: Rest, subject: str) -> None:
     assert set(rest(f"GET /subjects/{subject}/versions/1")) == {*expected, "subject", "version", "id"}
 
 
-def test_normalization(rest: Rest, subject: str) -> None:
+def test_normalization_makes_reordered_schemas_equal(rest: Rest, subject: str) -> None:
     number = rest.register(subject, _json({"type": "object", "title": "T"}))
     reordered = _json({"title": "T", "type": "object"})
     assert rest.error(f"POST /subjects/{subject}", reordered) == 40403
@@ -74,7 +74,9 @@ _WIDENED = {
 
 @pytest.mark.full
 @pytest.mark.parametrize("kind", _WIDENED)
-def test_every_level(rest: Rest, subject: str, kind: str) -> None:
+def test_every_compatibility_level_accepts_and_rejects_the_right_schema_changes(
+    rest: Rest, subject: str, kind: str
+) -> None:
     for holds, (old, new) in {"BACKWARD": _WIDENED[kind], "FORWARD": _WIDENED[kind][::-1]}.items():
         for level in ("NONE", *(a + b for a in ("BACKWARD", "FORWARD", "FULL") for b in ("", "_TRANSITIVE"))):
             name, allowed = f"{subject}-{holds}-{level}", level.startswith(("NONE", holds))
@@ -89,7 +91,7 @@ def test_every_level(rest: Rest, subject: str, kind: str) -> None:
             assert verdict == {"is_compatible": allowed or "TRANSITIVE" not in level}
 
 
-def test_compatibility_checks(rest: Rest, subject: str) -> None:
+def test_the_compatibility_endpoint_returns_verdicts_and_messages(rest: Rest, subject: str) -> None:
     check = f"POST /compatibility/subjects/{subject}/versions"
     two, one = ({"type": "enum", "name": "E", "symbols": list(symbols)} for symbols in ("AB", "A"))
     assert rest(f"{check}/latest", record(e=two)) == {"is_compatible": True}  # Karapace #479
@@ -102,7 +104,7 @@ def test_compatibility_checks(rest: Rest, subject: str) -> None:
     assert rest.error("PUT /config/", {"compatibility": "nonsense"}) == 42203  # Apicurio #7971
 
 
-def test_protobuf_references_and_descriptors(rest: Rest, subject: str) -> None:
+def test_protobuf_schemas_work_with_references_and_serialized_descriptors(rest: Rest, subject: str) -> None:
     date = _proto('import "google/type/date.proto"; message Day { google.type.Date date = 1; }')
     rest.register(f"{subject}-day", date)  # Redpanda #5771
     references = _refers("day.proto", f"{subject}-day")
@@ -129,7 +131,7 @@ def test_a_referenced_schema_cannot_be_deleted(rest: Rest, subject: str) -> None
     assert rest(f"GET /schemas/ids/{number}/schema?format=resolved")["fields"][0]["type"]["name"] == "Inner"
 
 
-def test_deletion(rest: Rest, subject: str) -> None:
+def test_subjects_and_versions_are_soft_deleted_before_they_are_permanently_deleted(rest: Rest, subject: str) -> None:
     path, schemas = f"/subjects/{subject}", [record(doc=f"{subject} {n}") for n in range(2)]
     ids = [rest.register(subject, schema) for schema in schemas]
     assert rest.error(f"DELETE {path}?permanent=true") == 40405
@@ -148,7 +150,7 @@ def test_deletion(rest: Rest, subject: str) -> None:
     assert rest.register(subject, schemas[1]) > ids[1]
 
 
-def test_contexts_and_import(rest: Rest, subject: str) -> None:
+def test_schemas_are_imported_into_a_context_with_their_ids(rest: Rest, subject: str) -> None:
     context, register = f":.{subject}:", f"POST /contexts/.{subject}/subjects/{subject}/versions"
     rest.register("default-context", avro("long"))
     assert rest.error(register, avro("float") | {"id": 1}) == 42205
@@ -169,7 +171,7 @@ def test_contexts_and_import(rest: Rest, subject: str) -> None:
     assert rest(f"DELETE /contexts/.{subject}") is None
 
 
-def test_metadata_rules_and_aliases(rest: Rest, subject: str) -> None:
+def test_schema_metadata_rule_sets_and_subject_aliases_are_stored(rest: Rest, subject: str) -> None:
     owner, rules = {"properties": {"owner": "ops"}}, {"domainRules": [{"name": "r", "type": "CEL", "expr": "true"}]}
     rest(f"PUT /config/{subject}", {"compatibilityGroup": "major", "defaultMetadata": owner})
     first = avro("int") | {"metadata": {"properties": {"major": "1"}}, "ruleSet": rules}  # Karapace #916
@@ -182,7 +184,7 @@ def test_metadata_rules_and_aliases(rest: Rest, subject: str) -> None:
     assert rest(f"GET /subjects/{subject}/metadata?key=major&value=1")["version"] == 1
 
 
-def test_bad_requests(rest: Rest, subject: str) -> None:
+def test_malformed_and_oversized_registry_requests_get_their_error_codes(rest: Rest, subject: str) -> None:
     cases = [
         (b"", 400), (b"{", 400), ({}, 42201), ({"schema": 1}, 42201), (avro("nothing"), 42201),
         (avro("int") | {"schemaType": "XML"}, 42201), (_proto("message"), 42201),
@@ -203,7 +205,9 @@ def test_an_unknown_public_host_name_is_refused(rest: Rest) -> None:
     assert errors == [None, 421]
 
 
-def test_relative_references_give_each_context_its_own_guid(rest: Rest, subject: str) -> None:
+def test_the_same_schema_text_has_another_guid_in_a_context_where_its_references_differ(
+    rest: Rest, subject: str
+) -> None:
     guids = set()
     for kind in ("int", "string"):
         rest.register(f":.{kind}:{subject}", record("Part", a=kind))

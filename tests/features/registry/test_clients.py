@@ -19,7 +19,7 @@ pytestmark = pytest.mark.full
 SETTINGS = REGISTRY
 
 
-def test_every_method_of_the_client(shared_cluster: OttlaProcesses, subject: str) -> None:
+def test_every_method_of_confluents_schema_registry_client_works(shared_cluster: OttlaProcesses, subject: str) -> None:
     client = Mock(wraps=SchemaRegistryClient({"url": shared_cluster.registry_url(2)}))
     _schemas(client, subject)
     _settings(client, subject)
@@ -71,7 +71,7 @@ def _settings(client: SchemaRegistryClient, subject: str) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_the_legacy_avro_clients(shared_cluster: OttlaProcesses) -> None:
+def test_confluents_legacy_avro_producer_and_consumer_work(shared_cluster: OttlaProcesses) -> None:
     from confluent_kafka.avro import AvroConsumer, AvroProducer, loads
 
     topics.create(shared_cluster.bootstrap, "legacy", 1, {"ottla.value.payload.validation": "true"})
@@ -86,5 +86,5 @@ def test_the_legacy_avro_clients(shared_cluster: OttlaProcesses) -> None:
     assert (message.key(), message.value()) == ("N14228", {"origin": "EWR"})
 
 
-def test_the_flights_example(run_program: Callable[..., None]) -> None:
+def test_the_schema_example_works_with_avro_protobuf_and_json_schema(run_program: Callable[..., None]) -> None:
     run_program("examples.schemas", "--flights=3000")

@@ -42,7 +42,7 @@ def _attempt(rest: Rest, request: str, body: Any = None) -> Any:
         raise
 
 
-def test_concurrent_writers_with_failures_and_compaction(cluster: OttlaProcesses) -> None:
+def test_concurrent_registrations_get_unique_ids_despite_failures_and_compaction(cluster: OttlaProcesses) -> None:
     """Karapace #876: two writers gave one id to different schemas."""
     rests, done, answered, numbers = nodes(cluster), threading.Event(), [], itertools.count()
 
@@ -86,7 +86,7 @@ def test_concurrent_writers_with_failures_and_compaction(cluster: OttlaProcesses
     print(f"{len(answered)} registrations answered, {len(values)} stored")
 
 
-def test_expired_tombstones_free_no_id_and_revive_no_schema(cluster: OttlaProcesses) -> None:
+def test_expired_tombstones_cause_no_schema_id_reuse_and_revive_no_deleted_schema(cluster: OttlaProcesses) -> None:
     writer, idle, fresh = nodes(cluster).values()
     assert writer("GET /subjects") == []
     assert TOPIC not in topics.describe_all(topics.admin(cluster.bootstrap))
@@ -103,7 +103,9 @@ def test_expired_tombstones_free_no_id_and_revive_no_schema(cluster: OttlaProces
     assert fresh.register("float", avro("float")) == 3
 
 
-def test_taking_over_from_another_registry(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_the_registry_takes_over_the_schemas_topic_of_another_registry(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster(REGISTRY | {"ottla.schema.registry.topic": "copy"})
     rest, register = nodes(cluster)[1], "POST /subjects/new/versions"
     unprotected = {"cleanup.policy": "delete", "ottla.internal.topic.protection": "false"}
@@ -129,7 +131,7 @@ def test_taking_over_from_another_registry(start_cluster: Callable[..., OttlaPro
         librdkafka.produce(cluster.bootstrap, "copy", [stored("NOOP", None)])
 
 
-def test_known_schemas_work_while_the_topic_is_offline(cluster: OttlaProcesses) -> None:
+def test_known_schemas_are_served_while_the_schemas_topic_is_offline(cluster: OttlaProcesses) -> None:
     brokers, rest = Brokers(cluster), nodes(cluster)[1]
     topics.assign(cluster.bootstrap, TOPIC, [[3]], librdkafka.COMPACT)
     partition = Partition(brokers, {"confluent.value.schema.validation": "true"}, (1,))
@@ -145,7 +147,7 @@ def test_known_schemas_work_while_the_topic_is_offline(cluster: OttlaProcesses) 
     assert (produce(number), rest(f"GET /schemas/ids/{number}")) == (0, known)
 
 
-def test_every_node_charges_a_record_to_its_writer(cluster: OttlaProcesses) -> None:
+def test_every_node_counts_a_stored_schema_against_the_memory_share_of_its_writer(cluster: OttlaProcesses) -> None:
     nodes(cluster)[1].register("own", record(doc="x" * 100_000))
     foreign = stored("SCHEMA", "foreign", version=1, id=9, **record(doc="y" * 50_000))
     librdkafka.produce(cluster.bootstrap, TOPIC, [foreign])

@@ -54,7 +54,7 @@ def _errors(partition: Partition, batch: bytes) -> dict[int, str]:
 @pytest.mark.config("confluent.value.schema.validation")
 @pytest.mark.config("ottla.key.payload.validation")
 @pytest.mark.config("ottla.value.payload.validation")
-def test_bad_records_are_named(brokers: Brokers, rest: Rest, part: str) -> None:
+def test_schema_validation_errors_name_the_invalid_records(brokers: Brokers, rest: Rest, part: str) -> None:
     partition = Partition(brokers, {_ID.format(part): "true"}, replicas=(2, 3, 1))
     assert "not registered" in _errors(partition, _batch(part, [_framed(1)]))[0]
     # The leader has just cached the schemas, and these are registered on another node.
@@ -74,7 +74,9 @@ def test_bad_records_are_named(brokers: Brokers, rest: Rest, part: str) -> None:
 @pytest.mark.parametrize(("part", "strategy"), [("key", "Record"), ("value", "TopicRecord")])
 @pytest.mark.config("confluent.key.subject.name.strategy")
 @pytest.mark.config("confluent.value.subject.name.strategy")
-def test_subject_name_strategies(brokers: Brokers, rest: Rest, part: str, strategy: str) -> None:
+def test_schema_validation_supports_every_subject_name_strategy(
+    brokers: Brokers, rest: Rest, part: str, strategy: str
+) -> None:
     name = f"io.confluent.kafka.serializers.subject.{strategy}NameStrategy"
     partition = Partition(brokers, {_ID.format(part): "true", _STRATEGY.format(part): name})
     batch = _batch(part, [_framed(rest.register(f"{partition.topic}-{part}", _SCHEMA))])
@@ -84,7 +86,9 @@ def test_subject_name_strategies(brokers: Brokers, rest: Rest, part: str, strate
     assert not _errors(partition, batch)
 
 
-def test_other_batches_of_a_request_are_unaffected(brokers: Brokers, rest: Rest) -> None:
+def test_a_batch_that_fails_schema_validation_does_not_affect_the_others_in_its_request(
+    brokers: Brokers, rest: Rest
+) -> None:
     partitions = [Partition(brokers, {_ID.format("value"): on}, (1,)) for on in ("false", "true", "true", "false")]
     batch = _batch("value", [_framed(rest.register(f"{partitions[2].topic}-value", _SCHEMA))])
     entries = [partition.produce_request(batch)["TopicData"][0] for partition in partitions]
@@ -94,7 +98,7 @@ def test_other_batches_of_a_request_are_unaffected(brokers: Brokers, rest: Rest)
     assert [bool(partition.fetch()["Records"]) for partition in partitions] == [True, False, True, True]
 
 
-def test_a_batch_that_takes_too_long_is_rejected(brokers: Brokers, rest: Rest) -> None:
+def test_a_batch_whose_schema_validation_takes_too_long_is_rejected(brokers: Brokers, rest: Rest) -> None:
     partition = Partition(brokers, {_PAYLOAD.format("value"): "true"}, (1,))
     schema = {"items": {"allOf": [{"minimum": -n} for n in range(2000)]}}
     number = rest.register(f"{partition.topic}-value", {"schemaType": "JSON", "schema": json.dumps(schema)})

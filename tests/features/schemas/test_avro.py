@@ -35,7 +35,7 @@ def read_errors(writer: dict, reader: dict) -> set[type]:
 
 
 @pytest.mark.parametrize("count", [40, pytest.param(500, marks=pytest.mark.full)])
-def test_verdicts_match_real_reads(client: SchemaRegistryClient, count: int) -> None:
+def test_avro_compatibility_verdicts_match_what_fastavro_can_read(client: SchemaRegistryClient, count: int) -> None:
     outcomes: Counter[str] = Counter()
     for seed in range(count):
         pair = Generator(seed).pair()

@@ -109,7 +109,7 @@ def respelled(seed: int) -> list[str]:
     return [*map(json.dumps, texts), comment + json.dumps(schema)]
 
 
-def test_generated_schemas(java: Java, registry: Registry) -> None:
+def test_generated_avro_schemas_are_parsed_as_by_the_java_library(java: Java, registry: Registry) -> None:
     tally, others = Tally(), [*map(json.dumps, VALUES), '"error"', '"a..b"', '"9"', '"order"', '"namespace"', '".x"']
     for seed in range(600):
         (*references, text), rng = respelled(seed), random.Random(seed)
@@ -118,7 +118,7 @@ def test_generated_schemas(java: Java, registry: Registry) -> None:
     tally.finish()
 
 
-def test_real_schemas(java: Java, registry: Registry) -> None:
+def test_real_avro_schemas_are_parsed_as_by_the_java_library(java: Java, registry: Registry) -> None:
     tally = Tally()
     for root in [Path(avro.__file__).parent, *collections()]:
         for path in sorted(root.glob("**/*.avsc")):
@@ -126,7 +126,7 @@ def test_real_schemas(java: Java, registry: Registry) -> None:
     tally.finish()
 
 
-def test_verdicts(java: Java, registry: Registry) -> None:
+def test_avro_compatibility_verdicts_match_the_java_library(java: Java, registry: Registry) -> None:
     tally = Tally()
     for seed in range(300):
         pair = [json.dumps(each) for each in Generator(seed).pair()]

@@ -33,7 +33,7 @@ def register(cli: Cli, subject: str, text: str, *options: str) -> dict:
     return cli.json("schema register", subject, "-", "--type", "avro", *options, stdin=text)
 
 
-def test_a_subject_from_registration_to_deletion(cli: Cli) -> None:
+def test_schema_commands_register_check_list_and_delete_a_subject(cli: Cli) -> None:
     subject = "life/cycle value"
     first = register(cli, subject, record("R", seats="int"))
     for command in ("check", "register"):
@@ -53,14 +53,14 @@ def test_a_subject_from_registration_to_deletion(cli: Cli) -> None:
 
 
 @pytest.mark.full
-def test_listing_reads_every_page(cli: Cli, client: SchemaRegistryClient) -> None:
+def test_schema_list_reads_every_page_of_results(cli: Cli, client: SchemaRegistryClient) -> None:
     subjects = [f"page-{number:03}" for number in range(101)]
     for subject in subjects:
         client.register_schema(subject, Schema('"int"', "AVRO"))
     assert [row["subject"] for row in cli.json("schema list page-")] == subjects
 
 
-def test_the_next_url_is_tried(cli: Cli, node: OttlaProcesses) -> None:
+def test_the_next_registry_url_is_tried_if_the_first_is_down(cli: Cli, node: OttlaProcesses) -> None:
     dead = "http://127.0.0.1:1"
     assert "no schema registry responded" in cli.run("schema list --schema-registry", dead, code=1).err
     cli.run("schema list none --schema-registry", f"{dead},{node.registry_url(1)}")
@@ -81,7 +81,9 @@ def test_keys_values_and_tombstones_round_trip(cli: Cli, client: SchemaRegistryC
     assert "line 1 of standard input: value: legs[0].origin: expected string" in rejected.err
 
 
-def test_a_topic_with_mixed_encodings(cli: Cli, client: SchemaRegistryClient) -> None:
+def test_consume_decodes_a_topic_with_several_schema_formats_and_plain_records(
+    cli: Cli, client: SchemaRegistryClient
+) -> None:
     records.create(cli, "mixed")
     register(cli, "inner", record("Inner", n="int"))
     register(cli, "middle", record("Middle", inner="Inner"), "--reference", "Inner=inner")

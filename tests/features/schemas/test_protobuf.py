@@ -48,7 +48,7 @@ def comparable(element: Message) -> Message:
 
 
 @pytest.mark.full
-def test_real_descriptors_survive_printing(client: SchemaRegistryClient) -> None:
+def test_real_protobuf_descriptors_round_trip_through_proto_text(client: SchemaRegistryClient) -> None:
     every = files("google.api", "google.rpc", "google.rpc.context", "google.type", "google.cloud.location", CONFLUENT)
     for file in every:
         register(client, file)
@@ -60,7 +60,7 @@ def test_real_descriptors_survive_printing(client: SchemaRegistryClient) -> None
 
 
 @pytest.mark.full
-def test_built_in_imports_are_compatible_with_the_originals(client: SchemaRegistryClient) -> None:
+def test_the_built_in_protobuf_imports_are_compatible_with_the_original_files(client: SchemaRegistryClient) -> None:
     for file in files("google.type", CONFLUENT, f"{CONFLUENT}.type"):
         types = [*file.message_types_by_name.values(), *file.enum_types_by_name.values()]
         fields = "".join(f"{each.full_name} f{number} = {number};" for number, each in enumerate(types, 1))
@@ -71,7 +71,9 @@ def test_built_in_imports_are_compatible_with_the_originals(client: SchemaRegist
         assert client.test_compatibility(f"uses-{file.name}", original), file.name
 
 
-def test_a_nested_message_passes_between_the_serializer_and_the_cli(cli: Cli, client: SchemaRegistryClient) -> None:
+def test_a_nested_protobuf_message_round_trips_between_confluents_serializer_and_the_cli(
+    cli: Cli, client: SchemaRegistryClient
+) -> None:
     peer, context = AttributeContext.Peer(port=2**63 - 1, labels={"a": "é"}), SerializationContext("peers", "value")
     records.create(cli, "peers")
     records.write(cli, "peers", [ProtobufSerializer(type(peer), client)(peer, context)])

@@ -138,7 +138,7 @@ def comparison(cli: Cli, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> C
 
 
 @pytest.mark.parametrize("count", [12, pytest.param(400, marks=pytest.mark.full)])
-def test_generated_files(comparison: Comparison, count: int) -> None:
+def test_generated_proto_files_are_parsed_as_by_protoc(comparison: Comparison, count: int) -> None:
     comparison.add_imports()
     for seed in range(count):
         text, rng = Generator(seed).file(), random.Random(seed)
@@ -149,7 +149,7 @@ def test_generated_files(comparison: Comparison, count: int) -> None:
 
 
 @pytest.mark.full
-def test_real_files(comparison: Comparison) -> None:
+def test_real_proto_files_are_parsed_as_by_protoc(comparison: Comparison) -> None:
     def check(name: str) -> None:
         path = next((root / name for root in comparison.roots if (root / name).is_file()), None)
         if path and name not in seen:
@@ -170,7 +170,7 @@ def test_real_files(comparison: Comparison) -> None:
 
 
 @pytest.mark.parametrize("count", [4, pytest.param(120, marks=pytest.mark.full)])
-def test_payloads_match_googles_library(cli: Cli, comparison: Comparison, count: int) -> None:
+def test_protobuf_payloads_match_googles_library(cli: Cli, comparison: Comparison, count: int) -> None:
     comparison.add_imports()
     topic, messages, subjects = f"messages-{count}", [], []
     records.create(cli, topic)

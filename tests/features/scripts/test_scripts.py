@@ -15,7 +15,7 @@ from harness.process import spawned
 from harness.waiting import until
 
 
-def test_a_tutorial_works(scripts: Scripts) -> None:
+def test_the_commands_of_a_kafka_tutorial_work_with_the_built_in_scripts(scripts: Scripts) -> None:
     assert scripts.run("topics -create --topic=quick --partitions 1 --replication-f 1") == "Created topic quick.\n"
     old = "--broker-list $B --producer.config $D/admin.properties --property parse.key=true --property key.separator=:"
     scripts.run(f"console-producer --topic quick {old}", "a:1\nb:2\nc:3\n")
@@ -30,7 +30,7 @@ def test_a_tutorial_works(scripts: Scripts) -> None:
     assert "\tProduce(0): " in scripts.run("broker-api-versions")
 
 
-def test_what_is_not_supported_is_named(scripts: Scripts, binary: Path) -> None:
+def test_an_unsupported_script_option_is_named_in_the_error(scripts: Scripts, binary: Path) -> None:
     for line, expected in (
         ("topics --list --zookeeper localhost:2181", "--bootstrap-server"),
         ("consumer-groups --delete --group quick --dry-run", "--dry-run"),
@@ -59,7 +59,7 @@ def test_acls_are_removed_only_after_a_yes_at_a_terminal(scripts: Scripts) -> No
     assert scripts.run("acls --list --topic asked") == ""
 
 
-def test_a_reset_with_a_mistake_changes_no_group(scripts: Scripts) -> None:
+def test_an_invalid_offset_reset_changes_no_group(scripts: Scripts) -> None:
     scripts.run("console-producer --topic reset", "a\nb\nc\n")
     reset = "consumer-groups --reset-offsets --execute"
     scripts.run(f"{reset} --group first --topic reset --to-offset 1")
@@ -80,7 +80,7 @@ def test_a_consumer_whose_output_is_blocked_stops_on_a_signal(scripts: Scripts) 
         assert consumer.wait(LIMIT_S) != 0
 
 
-def test_format_leaves_a_used_directory_and_a_failed_one_alone(binary: Path, tmp_path: Path) -> None:
+def test_kafka_storage_format_skips_directories_that_have_data_or_are_unusable(binary: Path, tmp_path: Path) -> None:
     scripts, file = link(binary, tmp_path), tmp_path / "server.properties"
     file.write_text(f"log.dirs={tmp_path}/new,{tmp_path}/used,{tmp_path}/failed\n")
     (tmp_path / "used/orders-0").mkdir(parents=True)
@@ -92,7 +92,7 @@ def test_format_leaves_a_used_directory_and_a_failed_one_alone(binary: Path, tmp
 
 
 @pytest.mark.full
-def test_a_consumer_commits_nothing_that_it_has_not_printed(scripts: Scripts) -> None:
+def test_the_console_consumer_commits_nothing_that_it_has_not_printed(scripts: Scripts) -> None:
     scripts.run("console-producer --topic unprinted", "abcd\ntoo long\nefgh\n")
     read = "console-consumer --topic unprinted --group unprinted --from-beginning --max-messages"
     with open("/dev/full", "w") as full:
@@ -103,7 +103,7 @@ def test_a_consumer_commits_nothing_that_it_has_not_printed(scripts: Scripts) ->
 
 
 @pytest.mark.full
-def test_include_finds_a_new_topic_and_repeats_nothing(scripts: Scripts) -> None:
+def test_the_console_consumers_include_pattern_finds_a_new_topic_and_repeats_no_record(scripts: Scripts) -> None:
     line = "console-consumer --include 'late-.*' --from-beginning --max-messages 3 --timeout-ms 30000"
     with scripts.start(line) as consumer:
         for topic, value in (("late-a", "1\n"), ("late-b", "2\n"), ("late-a", "3\n")):
@@ -123,7 +123,7 @@ def test_every_script_fails_if_no_broker_answers(binary: Path, tmp_path: Path) -
 
 
 @pytest.mark.full
-def test_a_formatted_node_starts_with_its_id_while_a_script_waits(binary: Path, tmp_path: Path) -> None:
+def test_a_node_starts_with_its_formatted_cluster_id_while_a_script_waits_for_it(binary: Path, tmp_path: Path) -> None:
     port = free_block(3)
     scripts, file = link(binary, tmp_path, f"127.0.0.1:{port}"), tmp_path / "server.properties"
     # Without --standalone, node 2 would refuse to be the only voter.

@@ -38,7 +38,9 @@ def _url(cluster: OttlaProcesses, path: str) -> str:
     return "http://{}:{}/{}".format(*cluster.nodes[1].http, path)
 
 
-def test_the_fallback_lets_nobody_act_as_another(credentials: Credentials, start_cluster: Start) -> None:
+def test_allow_everyone_if_no_acl_found_does_not_allow_impersonating_a_node_or_user(
+    credentials: Credentials, start_cluster: Start
+) -> None:
     cluster = start_cluster(settings(credentials, "SASL_PLAINTEXT") | _FALLBACK, brokers=1)
     node, alice = cluster.nodes[1], _admin(credentials, cluster).login("alice")
     assert not any(grpc.admits(port, user="alice") for port in (node.kafka_port, node.controller_port))
@@ -53,7 +55,9 @@ def test_the_fallback_lets_nobody_act_as_another(credentials: Credentials, start
     alice.run("acl add alice all --topic open")
 
 
-def test_the_fallback_lets_nobody_choose_a_trust_store(credentials: Credentials, start_cluster: Start) -> None:
+def test_allow_everyone_if_no_acl_found_does_not_allow_changing_a_truststore(
+    credentials: Credentials, start_cluster: Start
+) -> None:
     cluster = start_cluster(settings(credentials) | _FALLBACK, brokers=1)
     admin = cluster.cli.with_config(credentials.admin)
     change = f"config set broker/1 listener.name.plaintext.ssl.truststore.location={credentials.ca}"
@@ -64,7 +68,7 @@ def test_the_fallback_lets_nobody_choose_a_trust_store(credentials: Credentials,
 @pytest.mark.parametrize(
     ("protocol", "principal"), [("PLAINTEXT", "User:ANONYMOUS"), ("SSL", "User:CN=node"), ("SASL_SSL", "User:node")]
 )
-def test_a_node_that_relies_on_the_fallback_names_its_principal(
+def test_a_node_authorized_only_by_allow_everyone_if_no_acl_found_refuses_to_start(
     binary: Path, credentials: Credentials, protocol: str, principal: str
 ) -> None:
     port, config = free_block(2), credentials.directory / "relying.properties"
@@ -79,7 +83,7 @@ def test_a_node_that_relies_on_the_fallback_names_its_principal(
     assert f"must list {principal} on every node" in done.err, done
 
 
-def test_a_changed_password_disconnects_a_peer_unless_it_is_the_nodes_own(
+def test_a_password_change_disconnects_other_nodes_unless_they_share_this_nodes_user(
     binary: Path, credentials: Credentials
 ) -> None:
     entry = jaas("SCRAM-SHA-512", username="two", password="two-secret")
@@ -96,7 +100,9 @@ def test_a_changed_password_disconnects_a_peer_unless_it_is_the_nodes_own(
         assert cluster.is_serving(1)
 
 
-def test_an_empty_controller_admits_only_its_own_initial_user(binary: Path, credentials: Credentials) -> None:
+def test_a_controller_without_metadata_accepts_only_its_own_initial_scram_user(
+    binary: Path, credentials: Credentials
+) -> None:
     server = settings(credentials, "SASL_PLAINTEXT")
     entry = jaas("SCRAM-SHA-512", username="admin", password=credentials.librdkafka()["sasl.password"])
     login = {"listener.name.controller.scram-sha-512.sasl.jaas.config": entry}
@@ -107,7 +113,7 @@ def test_an_empty_controller_admits_only_its_own_initial_user(binary: Path, cred
         cluster.wait_logged(101, "only its own SCRAM user, not User:admin", 30)
 
 
-def test_metrics_name_nothing_without_a_login(credentials: Credentials, start_cluster: Start) -> None:
+def test_metrics_reveal_no_topic_or_user_names_without_a_login(credentials: Credentials, start_cluster: Start) -> None:
     cluster = start_cluster(settings(credentials, "SASL_PLAINTEXT") | _HTTP_LOGIN, brokers=1)
     admin, login = _admin(credentials, cluster), ("node", "node-secret")
     admin.run("topic create hidden")
@@ -120,7 +126,9 @@ def test_metrics_name_nothing_without_a_login(credentials: Credentials, start_cl
     assert requests.get(_url(cluster, "metrics/cluster"), timeout=20).status_code == 401
 
 
-def test_http_admits_no_anonymous_client_that_kafka_would_not(credentials: Credentials, start_cluster: Start) -> None:
+def test_http_refuses_anonymous_clients_if_all_kafka_listeners_require_a_login(
+    credentials: Credentials, start_cluster: Start
+) -> None:
     cluster = start_cluster(settings(credentials) | _FALLBACK | {
         "listener.security.protocol.map": "PLAINTEXT:SASL_SSL,CONTROLLER:SASL_SSL,WEB:PLAINTEXT",
         "ottla.http.security.listener.name": "WEB",
@@ -129,7 +137,7 @@ def test_http_admits_no_anonymous_client_that_kafka_would_not(credentials: Crede
         assert requests.get(_url(cluster, path), timeout=20).status_code == 403, path
 
 
-def test_a_console_session_from_a_token_has_the_listeners_lifetime(
+def test_a_console_session_from_an_oauth_token_ends_after_connections_max_reauth_ms(
     credentials: Credentials, start_cluster: Start
 ) -> None:
     provider = IdentityProvider(credentials.directory)
@@ -145,7 +153,7 @@ def test_a_console_session_from_a_token_has_the_listeners_lifetime(
 
 
 @pytest.mark.isolated("net")
-def test_http_binds_where_kafka_does(binary: Path, workspace: Path) -> None:
+def test_the_http_port_binds_to_the_same_host_as_the_kafka_listener(binary: Path, workspace: Path) -> None:
     config = workspace / "server.properties"
     config.write_text(f"listeners=PLAINTEXT://127.0.0.1:{free_block(1)}\nlog.dirs={workspace / 'data'}\n")
     with spawned([binary, "server", "--config", config], workspace / "log"):
@@ -154,7 +162,7 @@ def test_http_binds_where_kafka_does(binary: Path, workspace: Path) -> None:
             socket.create_connection(("127.0.0.2", 8080))
 
 
-def test_a_host_gets_only_its_own_secrets(binary: Path, credentials: Credentials) -> None:
+def test_dev_credentials_gives_each_host_only_its_own_secrets(binary: Path, credentials: Credentials) -> None:
     hosts = credentials.directory / "hosts"
     Cli(binary).run("dev-credentials", credentials.directory, "--hosts=a,b", f"--per-host={hosts}")
     mounted = "".join(file.read_text() for file in (hosts / "a").iterdir())

@@ -96,7 +96,7 @@ def test_wrong_client_settings_are_explained(admin: Cli, tmp_path: Path) -> None
         assert "--command-config" in wrong.run("topic list --timeout 300ms", code=1).all
 
 
-def test_http_has_the_same_users_and_acls(admin: Cli) -> None:
+def test_the_http_port_uses_the_same_users_and_acls_as_the_kafka_listeners(admin: Cli) -> None:
     get = f"healthcheck --timeout-ms 20000 --url https://{_http(admin)}"
     anonymous, monitor = admin.using({"security.protocol": "SSL"}), admin.login("monitor")
     for path in ("healthz", "readyz"):
@@ -114,7 +114,7 @@ def test_http_has_the_same_users_and_acls(admin: Cli) -> None:
     admin.run("scrub")
 
 
-def test_generated_files_are_private(admin: Cli) -> None:
+def test_generated_credential_files_are_not_readable_by_others(admin: Cli) -> None:
     for name in ("ca.key", "node.pem", "admin.password", "server.properties", "client.properties"):
         assert (admin.config.parent / name).stat().st_mode & 0o077 == 0
 

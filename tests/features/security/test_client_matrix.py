@@ -94,7 +94,7 @@ def run(*command: object, stdin: str = "", **environment: str) -> str:
 
 
 @pytest.mark.quick
-def test_librdkafka(case: Case) -> None:
+def test_librdkafka_works_with_every_authentication_method(case: Case) -> None:
     producer = Producer(case.librdkafka())
     producer.produce(case.topic, VALUE)
     assert producer.flush(30) == 0
@@ -105,7 +105,7 @@ def test_librdkafka(case: Case) -> None:
 
 
 @pytest.mark.parametrize("client", ["kafka-python-2", "kafka-python-3", "aiokafka"])
-def test_python(case: Case, client: str) -> None:
+def test_the_python_clients_work_with_every_authentication_method(case: Case, client: str) -> None:
     options = json.dumps({
         "bootstrap_servers": case.address, "security_protocol": case.protocol, "sasl_mechanism": case.mechanism,
         "sasl_plain_username": "alice", "sasl_plain_password": case.node.secret(case.mechanism),
@@ -118,7 +118,7 @@ def test_python(case: Case, client: str) -> None:
 
 @pytest.mark.skipif(not shutil.which("kcat"), reason="kcat is not installed")
 @pytest.mark.parametrize("case", [login for login in _LOGINS if "OAUTH" not in login], indirect=True)
-def test_kcat(case: Case) -> None:
+def test_kcat_works_with_every_authentication_method(case: Case) -> None:
     """kcat cannot be given a signed token. Its old librdkafka repeats the SCRAM nonce."""
     command = ["kcat", "-t", case.topic, *(f"-X{key}={value}" for key, value in case.librdkafka().items())]
     run(*command, "-P", stdin=VALUE)
@@ -126,7 +126,7 @@ def test_kcat(case: Case) -> None:
 
 
 @pytest.mark.kafka_home
-def test_java(case: Case, jvm: Jvm) -> None:
+def test_the_java_client_works_with_every_authentication_method(case: Case, jvm: Jvm) -> None:
     arguments = [*case.java(), "--topic", case.topic]
     produced = jvm.tool("kafka-console-producer", *arguments, stdin=VALUE)
     assert produced.exit == 0, produced.err

@@ -94,7 +94,9 @@ def test_a_disabled_mechanism_is_rejected(listeners: Listeners) -> None:
 
 
 @pytest.mark.parametrize("listener", ["PLAINTEXT", "SASL_PLAINTEXT"])
-def test_a_needless_login_is_an_illegal_state(listeners: Listeners, listener: str) -> None:
+def test_a_sasl_request_that_the_connection_does_not_expect_gets_illegal_sasl_state(
+    listeners: Listeners, listener: str
+) -> None:
     with listeners.connect(listener) as session:
         assert listener == "PLAINTEXT" or session.login("PLAIN") == 0
         assert session.handshake("PLAIN") == session.authenticate("") == ILLEGAL_SASL_STATE
@@ -102,7 +104,7 @@ def test_a_needless_login_is_an_illegal_state(listeners: Listeners, listener: st
 
 
 @pytest.mark.full
-def test_sessions_expire_unless_renewed_also_after_handshake_v0(listeners: Listeners) -> None:
+def test_sasl_sessions_expire_without_reauthentication_also_after_sasl_handshake_v0(listeners: Listeners) -> None:
     with listeners.connect("REAUTH") as renewed, listeners.connect("REAUTH") as old:
         assert (renewed.login("PLAIN"), renewed.lifetime_ms) == (0, 2000)
         assert old.handshake("PLAIN", version=0) == 0
@@ -141,7 +143,9 @@ def test_scram_credentials_are_created_replaced_and_deleted(listeners: Listeners
         admin.describe_user_scram_credentials(["carol"])["carol"].result(20)
 
 
-def test_a_connection_outlives_a_password_change_but_not_a_deletion(listeners: Listeners, target: str) -> None:
+def test_a_connection_survives_a_password_change_but_not_the_deletion_of_its_user(
+    listeners: Listeners, target: str
+) -> None:
     def set_password(password: str) -> None:
         listeners.alter_user(upsertion("erin", "SCRAM-SHA-256", password))
         until("a login", 10, lambda: listeners.connect("SASL_PLAINTEXT").login("SCRAM-SHA-256", "erin", password) == 0)

@@ -30,7 +30,9 @@ def _ports(cluster: OttlaProcesses) -> tuple[int, int]:
 
 
 @pytest.mark.parametrize("protocol", ["SASL_SSL", pytest.param("SASL_PLAINTEXT", marks=pytest.mark.full)])
-def test_a_peer_needs_a_login_and_cluster_action(credentials: Credentials, start_cluster: Start, protocol: str) -> None:
+def test_a_grpc_peer_needs_a_login_and_the_cluster_action_permission(
+    credentials: Credentials, start_cluster: Start, protocol: str
+) -> None:
     cluster = start_cluster(settings(credentials, protocol), brokers=1)
     # A super user's certificate does not replace the SASL login.
     tls = credentials.context(credentials.node) if protocol == "SASL_SSL" else None
@@ -54,7 +56,7 @@ def test_a_peer_needs_a_login_and_cluster_action(credentials: Credentials, start
 
 
 @pytest.mark.parametrize("authorizer", [True, pytest.param(False, marks=pytest.mark.full)])
-def test_a_peer_needs_a_trusted_certificate(
+def test_a_grpc_peer_needs_a_trusted_certificate(
     binary: Path, credentials: Credentials, start_cluster: Start, authorizer: bool
 ) -> None:
     extra = {} if authorizer else _MUTUAL_TLS | {"authorizer.class.name": "", "super.users": ""}
@@ -71,7 +73,7 @@ def test_a_peer_needs_a_trusted_certificate(
 @pytest.mark.parametrize(
     ("protocol", "mechanism"), [("SSL", "PLAIN"), ("SASL_PLAINTEXT", "PLAIN"), ("SASL_SSL", "SCRAM-SHA-512")]
 )
-def test_transactions_replicate_after_a_cold_start(
+def test_transactions_replicate_in_a_new_secured_cluster_formed_from_bootstrap_servers(
     binary: Path, credentials: Credentials, protocol: str, mechanism: str
 ) -> None:
     extra = settings(credentials, protocol, mechanism) | _MUTUAL_TLS | {"ottla.http.metrics.public": "true"}
@@ -141,7 +143,9 @@ def test_a_broker_joins_once_it_has_a_password_and_an_acl(binary: Path, credenti
 
 
 @pytest.mark.full
-def test_sessions_expire_unless_the_node_renews_them(credentials: Credentials, start_cluster: Start) -> None:
+def test_sasl_sessions_between_nodes_expire_unless_the_node_reauthenticates(
+    credentials: Credentials, start_cluster: Start
+) -> None:
     cluster = start_cluster(settings(credentials, mechanism="PLAIN") | {"connections.max.reauth.ms": "2000"})
     admin = cluster.cli.with_config(credentials.admin)
     admin.run("topic create t -p 3 --replication-factor 3")
@@ -179,7 +183,9 @@ def test_plaintext_between_nodes_starts_with_a_warning(credentials: Credentials,
     assert re.search("WARN.*does not authenticate its peers.*CONTROLLER", cluster.log(1))
 
 
-def test_the_implicit_controller_of_a_single_node_is_private(binary: Path, credentials: Credentials) -> None:
+def test_the_implicit_controller_listener_of_a_single_node_is_not_reachable_from_outside(
+    binary: Path, credentials: Credentials
+) -> None:
     port, config, log = free_block(2), credentials.directory / "single.properties", credentials.directory / "log"
     values = settings(credentials) | {
         "listener.security.protocol.map": "PLAINTEXT:SASL_SSL", "listeners": f"PLAINTEXT://127.0.0.1:{port}",

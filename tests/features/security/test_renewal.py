@@ -53,7 +53,7 @@ def test_a_certificate_that_the_peers_would_reject_is_not_used(pki: Pki, start_c
 
 
 @pytest.mark.full
-def test_health_fails_while_the_nodes_have_an_outdated_password(
+def test_the_health_check_fails_while_the_nodes_have_an_outdated_password(
     binary: Path, workspace: Path, start_cluster: Start
 ) -> None:
     credentials = Credentials(binary, workspace).generate()
@@ -63,7 +63,7 @@ def test_health_fails_while_the_nodes_have_an_outdated_password(
     assert_unsafe(cli, "a new login of broker 1 at controller 1 fails")
 
 
-def test_health_checks_the_credentials_of_dedicated_controllers(pki: Pki, start_cluster: Start) -> None:
+def test_the_health_check_covers_the_credentials_of_dedicated_controllers(pki: Pki, start_cluster: Start) -> None:
     node = pki.settings(pki.issue("node"))
     own = pki.settings(pki.issue("controller", "/CN=node"))
     cluster = start_cluster(_MUTUAL_TLS | node, brokers=1, controllers=3, only={103: own})
@@ -82,7 +82,7 @@ def test_health_checks_the_credentials_of_dedicated_controllers(pki: Pki, start_
     assert "login" not in cli.run("cluster health", code=1).all
 
 
-def test_health_fails_while_the_store_of_a_client_listener_would_prevent_a_restart(
+def test_the_health_check_fails_while_a_listeners_keystore_would_prevent_a_restart(
     pki: Pki, start_cluster: Start
 ) -> None:
     cluster = start_cluster(brokers=1, controllers=1)

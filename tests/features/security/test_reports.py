@@ -94,14 +94,14 @@ def test_a_client_certificate_may_come_from_intermediate_authorities(
 
 @also_on_kafka
 @pytest.mark.parametrize("name", ["-noservername", "-servername=127.0.0.1", "-servername=proxy.example"])
-def test_the_server_name_of_a_handshake_is_ignored(secured_node: SecuredNode, name: str) -> None:
+def test_the_sni_server_name_of_a_tls_handshake_is_ignored(secured_node: SecuredNode, name: str) -> None:
     """https://github.com/dpkp/kafka-python/issues/3113, https://github.com/rustls/rustls/issues/1878"""
     command = ["openssl", "s_client", "-connect", secured_node.listeners.address("SASL_SSL"), *name.split("=")]
     subprocess.run([*command, "-verify_return_error", "-CAfile", secured_node.pki.ca], input=b"", check=True)
 
 
 @pytest.mark.parametrize("leaf_first", [True, False])
-def test_the_broker_presents_its_whole_chain(
+def test_the_broker_presents_its_whole_certificate_chain(
     start_cluster: Callable[..., OttlaProcesses], pki: Pki, tmp_path: Path, leaf_first: bool
 ) -> None:
     """https://github.com/bitnami/containers/issues/6654"""

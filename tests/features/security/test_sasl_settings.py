@@ -17,7 +17,7 @@ _SCRAM = "SCRAM-SHA-512"
 _JAAS = "listener.name.client.plain.sasl.jaas.config"
 
 
-def test_a_wrong_setting_stops_the_start(binary: Path, pki: Pki, tmp_path: Path) -> None:
+def test_an_invalid_sasl_setting_stops_the_node_from_starting(binary: Path, pki: Pki, tmp_path: Path) -> None:
     broker, file = pki.issue("broker"), tmp_path / "server.properties"
     mismatched = tmp_path / "mismatched.pem"
     mismatched.write_text(broker.key.read_text() + pki.ca.read_text())
@@ -50,7 +50,7 @@ def test_a_wrong_setting_stops_the_start(binary: Path, pki: Pki, tmp_path: Path)
         assert key in output and reason in output and PASSWORD not in output, output
 
 
-def test_passwords_come_from_a_jaas_file_and_from_providers(binary: Path, tmp_path: Path) -> None:
+def test_passwords_can_come_from_a_jaas_file_and_from_config_providers(binary: Path, tmp_path: Path) -> None:
     (tmp_path / "secrets").write_text(f"key={PASSWORD}\n")
     (tmp_path / "password").write_text(f"{PASSWORD}\n")
     (tmp_path / "jaas").write_text(
@@ -112,7 +112,7 @@ def test_an_unfinished_login_times_out(start_cluster: Callable[..., OttlaProcess
 
 
 @pytest.mark.full
-def test_token_keys_are_fetched_and_rotated(start_cluster: Callable[..., OttlaProcesses], pki: Pki) -> None:
+def test_oauth_signing_keys_are_fetched_and_rotated(start_cluster: Callable[..., OttlaProcesses], pki: Pki) -> None:
     def login(token: str) -> int | None:
         return listeners.connect("CLIENT").login("OAUTHBEARER", secret=token)
 

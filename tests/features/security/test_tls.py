@@ -49,7 +49,7 @@ def pkcs12(identity: Identity, name: str, *options: str | Path) -> dict[str, obj
     return {"ssl.keystore.location": path, "ssl.keystore.password": PASSWORD}
 
 
-def test_stores_written_by_openssl(pki: Pki, start: Start) -> None:
+def test_keystores_written_by_openssl_are_accepted(pki: Pki, start: Start) -> None:
     def inline(identity: Identity, *command: str) -> dict[str, object]:
         key = openssl(*command, "-in", identity.key, "-passout", f"pass:{PASSWORD}").decode()
         return {
@@ -70,7 +70,7 @@ def test_stores_written_by_openssl(pki: Pki, start: Start) -> None:
 @pytest.mark.full
 @pytest.mark.skipif(not shutil.which("keytool"), reason="keytool is not installed")
 @pytest.mark.parametrize(("kind", "password"), [("JKS", "grüne-wiese"), ("PKCS12", PASSWORD)])
-def test_stores_written_by_keytool(pki: Pki, start: Start, kind: str, password: str) -> None:
+def test_keystores_written_by_keytool_are_accepted(pki: Pki, start: Start, kind: str, password: str) -> None:
     def keytool(*arguments: object) -> None:
         command = ["env", "LC_ALL=C.UTF-8", "keytool", "-J-XX:TieredStopAtLevel=1", *map(str, arguments), "-noprompt"]
         subprocess.run(command, check=True, stdin=subprocess.DEVNULL)
@@ -90,7 +90,7 @@ def test_stores_written_by_keytool(pki: Pki, start: Start, kind: str, password: 
     assert is_served(listeners, "SSL", pki.context(broker))
 
 
-def test_handshakes_leave_the_network_threads_to_connected_clients(pki: Pki, start: Start) -> None:
+def test_tls_handshakes_do_not_block_the_network_threads_of_connected_clients(pki: Pki, start: Start) -> None:
     broker = pki.issue("broker", rsa=True)
     listeners, cluster = start(SSL=pki.settings(broker))
 
@@ -140,7 +140,7 @@ def test_principals_come_from_the_certificate_subject(pki: Pki, start: Start) ->
 
 
 @pytest.mark.full
-def test_stores_are_reloaded_without_closing_connections(pki: Pki, start: Start, tmp_path: Path) -> None:
+def test_keystores_are_reloaded_without_closing_connections(pki: Pki, start: Start, tmp_path: Path) -> None:
     def days_left() -> int:
         page = http.get(cluster.nodes[1].http, "/metrics", 10)[1]
         expiry = page.split('ottla_tls_certificate_expiry_timestamp_seconds{listener="SSL"}')[1].split()[0]
@@ -175,7 +175,9 @@ def test_the_key_and_the_certificate_may_be_separate_files(pki: Pki, start: Star
     until("the new files are in use", 10, lambda: is_served(listeners, "SSL", after), 0.1)
 
 
-def test_dynamic_stores_are_checked_applied_and_kept(pki: Pki, start: Start, tmp_path: Path) -> None:
+def test_dynamically_configured_keystores_are_validated_applied_and_persisted(
+    pki: Pki, start: Start, tmp_path: Path
+) -> None:
     def alter(op: int, **locations: Path) -> int:
         changes = [(f"listener.name.ssl.ssl.{store}.location", op, str(path)) for store, path in locations.items()]
         with ConfigRequests(("127.0.0.1", listeners.ports["PLAINTEXT"])) as requests:
@@ -202,7 +204,7 @@ def test_dynamic_stores_are_checked_applied_and_kept(pki: Pki, start: Start, tmp
 
 
 @pytest.mark.full
-def test_a_missing_dynamic_store_admits_nobody(pki: Pki, start: Start) -> None:
+def test_a_listener_whose_dynamic_truststore_is_missing_accepts_no_client(pki: Pki, start: Start) -> None:
     broker, successor = pki.issue("broker"), Pki(pki.directory / "successor")
     revoked, trusted = pki.context(broker), pki.context(successor.issue("app"))
     listeners, cluster = start(SSL=pki.settings(broker))
@@ -220,7 +222,7 @@ def test_a_missing_dynamic_store_admits_nobody(pki: Pki, start: Start) -> None:
 
 
 @pytest.mark.full
-def test_version_1_certificates_serve_clients_and_nodes(
+def test_x509_v1_certificates_work_for_clients_and_nodes(
     pki: Pki, start_cluster: Callable[..., OttlaProcesses], tmp_path: Path
 ) -> None:
     settings = pki.settings(pki.issue_version_1("node")) | {

@@ -26,7 +26,7 @@ _TOPIC, _GROUP, _PARTITIONS = "jobs", "workers", 3
 
 
 @pytest.mark.targets("kafka")
-def test_kafka_tools(brokers: Brokers, partition: Partition) -> None:
+def test_kafkas_share_group_tools_work(brokers: Brokers, partition: Partition) -> None:
     queue, topic = Queue(partition, 3), f"--topic={partition.topic}"
 
     def run(name: str, *arguments: str) -> list[str]:
@@ -60,7 +60,7 @@ def _produce(bootstrap: str, history: History, stop: threading.Event) -> set[tup
     return sent
 
 
-def test_consumers_lose_and_repeat_nothing_while_brokers_fail(brokers: Brokers, workspace: Path) -> None:
+def test_share_consumers_lose_and_repeat_nothing_while_brokers_fail(brokers: Brokers, workspace: Path) -> None:
     cluster, bootstrap, stop = brokers.cluster, brokers.cluster.bootstrap, threading.Event()
     topics.create(bootstrap, _TOPIC, _PARTITIONS)
     create_group(brokers, GROUP_CONFIGS | {"share.record.lock.duration.ms": 5000}, _GROUP)

@@ -37,7 +37,9 @@ def test_only_released_records_are_delivered_again(partition: Partition, version
     (10, 5, [10, 10, 10, 5, 1, 1, 1, 1, 1, 5, 1, 1, 1, 1, 1, 0]), (16, 10, [16] * 5 + [8, 4, 2, 1, 1]),
     (3, 3, [3, 3, 1, 1, 1, 0]), (3, 2, [3, 3, 0]),
 ])
-def test_portions_shrink_near_the_limit(partition: Partition, records: int, limit: int, sizes: list[int]) -> None:
+def test_fewer_records_are_acquired_at_once_near_the_delivery_count_limit(
+    partition: Partition, records: int, limit: int, sizes: list[int]
+) -> None:
     member = Member(Queue(partition, records, configs={"share.delivery.count.limit": limit}))
     for size in sizes:
         spans = member.take() if size else member.poll()
@@ -46,7 +48,9 @@ def test_portions_shrink_near_the_limit(partition: Partition, records: int, limi
     assert (member.queue.progress()[1] == 0) == (sizes[-1] == 0)
 
 
-def test_latest_is_the_log_end_at_the_first_fetch(partition: Partition, target: str) -> None:
+def test_share_auto_offset_reset_latest_starts_at_the_log_end_of_the_first_fetch(
+    partition: Partition, target: str
+) -> None:
     member = Member(queue := Queue(partition, configs={"share.auto.offset.reset": "latest"}))
     queue.append(3)
     assert member.poll(MaxWaitMs=500) == []
@@ -56,12 +60,12 @@ def test_latest_is_the_log_end_at_the_first_fetch(partition: Partition, target: 
     assert queue.progress() == ((-1, -1) if target == "kafka" else (3, 2))
 
 
-def test_by_duration_skips_older_records(partition: Partition) -> None:
+def test_share_auto_offset_reset_by_duration_skips_older_records(partition: Partition) -> None:
     partition.append("old", timestamp=int(time.time() - 7200) * 1000)
     assert Member(Queue(partition, 2, configs={"share.auto.offset.reset": "by_duration:PT1H"})).take() == [(1, 2, 1)]
 
 
-def test_only_held_records_can_be_acknowledged(partition: Partition) -> None:
+def test_a_share_member_can_acknowledge_only_records_that_it_has_acquired(partition: Partition) -> None:
     member, other = Member(queue := Queue(partition, 10)), Member(queue)
     assert (member.take(), other.poll()) == ([(0, 9, 1)], [])
     assert other.acknowledge((0, 0, ACCEPT)) == Code.INVALID_RECORD_STATE
@@ -83,7 +87,7 @@ def test_malformed_acknowledgements_are_rejected(partition: Partition) -> None:
     assert not member.acknowledge((0, 9, ACCEPT))
 
 
-def test_lag_excludes_finished_records(partition: Partition, target: str) -> None:
+def test_share_group_lag_excludes_acknowledged_and_archived_records(partition: Partition, target: str) -> None:
     member = Member(queue := Queue(partition, 10, 10, 10))
     assert member.take() == [(0, 29, 1)]
     assert not member.acknowledge((12, 14, ACCEPT), (15, 15, REJECT))
@@ -94,13 +98,13 @@ def test_lag_excludes_finished_records(partition: Partition, target: str) -> Non
 
 
 @pytest.mark.parametrize(("mode", "last"), [(0, 9), (1, 2)])
-def test_acquire_modes_send_whole_batches(partition: Partition, mode: int, last: int) -> None:
+def test_every_share_acquire_mode_returns_whole_batches(partition: Partition, mode: int, last: int) -> None:
     member = Member(Queue(partition, 10, 10))
     assert member.take(MaxRecords=3, ShareAcquireMode=mode) == [(0, last, 1)]
     assert [(found.base_offset, found.last_offset) for found in batches({"Records": member.records})] == [(0, 9)]
 
 
-def test_zero_max_bytes_acquires_nothing(partition: Partition) -> None:
+def test_a_share_fetch_with_zero_max_bytes_acquires_nothing(partition: Partition) -> None:
     member = Member(Queue(partition, 1, 1, 1))
     assert member.take(MaxBytes=1) == [(0, 0, 1)]
     assert member.poll((0, 0, ACCEPT), MaxBytes=0, MaxWaitMs=60_000) == []
@@ -108,7 +112,7 @@ def test_zero_max_bytes_acquires_nothing(partition: Partition) -> None:
     assert member.queue.progress()[1] == 2
 
 
-def test_a_lock_expires_unless_it_is_renewed(partition: Partition) -> None:
+def test_an_acquisition_lock_expires_unless_it_is_renewed(partition: Partition) -> None:
     member, other = Member(queue := Queue(partition, 2, configs={"share.record.lock.duration.ms": 2000})), Member(queue)
     began = time.monotonic()
     member.take()
@@ -122,14 +126,14 @@ def test_a_lock_expires_unless_it_is_renewed(partition: Partition) -> None:
     assert member.send("ShareFetch", IsRenewAck=True)["ErrorCode"] == Code.INVALID_REQUEST
 
 
-def test_renewal_can_be_disabled(partition: Partition) -> None:
+def test_the_renewal_of_acquisition_locks_can_be_disabled(partition: Partition) -> None:
     member = Member(Queue(partition, 1, configs={"share.renew.acknowledge.enable": "false"}))
     member.take()
     assert member.acknowledge((0, 0, RENEW), IsRenewAck=True) == Code.INVALID_RECORD_STATE
 
 
 @pytest.mark.quick
-def test_locks_end_with_the_session_and_not_with_the_membership(partition: Partition) -> None:
+def test_acquisition_locks_end_with_the_share_session_and_not_with_the_membership(partition: Partition) -> None:
     """Closing once released nothing (KAFKA-17396), and once did not count as a delivery (KAFKA-19972)."""
     queue = Queue(partition, 2)
     first, second, third = Member(queue), Member(queue), Member(queue)
@@ -143,7 +147,7 @@ def test_locks_end_with_the_session_and_not_with_the_membership(partition: Parti
     assert second.acknowledge((1, 1, ACCEPT)) == Code.SHARE_SESSION_NOT_FOUND
 
 
-def test_session_errors(partition: Partition) -> None:
+def test_invalid_share_session_epochs_and_ids_get_kafkas_error_codes(partition: Partition) -> None:
     """Clients have sent acknowledgements with epoch 0 after a reconnect (KAFKA-19485, KAFKA-18164)."""
     member = Member(Queue(partition))
     assert member.acknowledge((0, 0, ACCEPT)) == Code.INVALID_SHARE_SESSION_EPOCH
@@ -156,7 +160,7 @@ def test_session_errors(partition: Partition) -> None:
     assert member.poll() == []
 
 
-def test_an_idle_partition_is_listed_once_and_can_be_forgotten(partition: Partition) -> None:
+def test_a_share_session_lists_an_idle_partition_once_and_can_drop_it(partition: Partition) -> None:
     member = Member(queue := Queue(partition))
     (row,) = member.send("ShareFetch")["Responses"][0]["Partitions"]
     assert (row["AcquiredRecords"], row["CurrentLeader"]) == ([], {"LeaderId": 0, "LeaderEpoch": 0})
@@ -165,7 +169,7 @@ def test_an_idle_partition_is_listed_once_and_can_be_forgotten(partition: Partit
     assert member.poll(ForgottenTopicsData=[{"TopicId": queue.topic_id, "Partitions": [0]}]) == []
 
 
-def test_a_follower_names_the_leader(partition: Partition, target: str) -> None:
+def test_a_share_fetch_from_a_follower_returns_the_current_leader(partition: Partition, target: str) -> None:
     member = Member(queue := Queue(partition, 1))
     member.client = queue.connect(2)
     response = member.send("ShareFetch")
@@ -177,7 +181,7 @@ def test_a_follower_names_the_leader(partition: Partition, target: str) -> None:
     assert errors(member.send("ShareFetch", ShareSessionEpoch=0, Topics=unknown)) == {expected}
 
 
-def test_the_lock_limit_is_a_window_from_the_start_offset(partition: Partition) -> None:
+def test_max_record_locks_limits_the_offset_range_after_the_share_start_offset(partition: Partition) -> None:
     configs = {"share.partition.max.record.locks": 100}
     member = Member(Queue(partition, *[30] * 8, configs=configs))
     assert member.take() == [(0, 119, 1)]
@@ -186,7 +190,7 @@ def test_the_lock_limit_is_a_window_from_the_start_offset(partition: Partition) 
     assert member.take(ShareAcquireMode=1) == [(120, 219, 1)]
 
 
-def test_deleted_records_are_skipped(partition: Partition, target: str) -> None:
+def test_a_share_group_skips_deleted_records(partition: Partition, target: str) -> None:
     """An acknowledgement below the new log start once moved the start offset back (KAFKA-19859)."""
     member = Member(Queue(partition, 10, 10, 10))
     assert member.take(MaxRecords=10) == [(0, 9, 1)]
@@ -208,7 +212,7 @@ def test_read_committed_skips_aborted_and_open_transactions(partition: Partition
     assert Member(Queue(partition)).take() == [(0, 10, 1)]
 
 
-def test_a_compacted_gap_larger_than_the_window_is_crossed(brokers: Brokers) -> None:
+def test_a_share_group_crosses_a_compaction_gap_larger_than_max_record_locks(brokers: Brokers) -> None:
     """Gaps within and between batches (KAFKA-16753)."""
     partition = Partition(brokers, COMPACT)
     for values in (["first", "x=0"], ["x=1"] * 300, ["x=2", "x=3"]):
@@ -224,7 +228,7 @@ def test_a_compacted_gap_larger_than_the_window_is_crossed(brokers: Brokers) -> 
 
 
 @pytest.mark.quick
-def test_offsets_are_administered_while_the_group_is_empty(partition: Partition) -> None:
+def test_share_group_offsets_can_be_changed_while_the_group_is_empty(partition: Partition) -> None:
     queue = Queue(partition, 10)
     assert queue.delete_offsets() == {Code.GROUP_ID_NOT_FOUND}
     for change, start in (
@@ -242,7 +246,7 @@ def test_offsets_are_administered_while_the_group_is_empty(partition: Partition)
     assert queue.progress() == (-1, -1)
 
 
-def test_a_reset_into_a_batch_delivers_each_later_record_once(partition: Partition) -> None:
+def test_an_offset_reset_into_the_middle_of_a_batch_delivers_each_later_record_once(partition: Partition) -> None:
     """KAFKA-19954 acquired offsets below the start offset again, and in KAFKA-20034 a reset left no lag."""
     queue = Queue(partition, 20)
     assert not queue.reset(5)
@@ -254,7 +258,7 @@ def test_a_reset_into_a_batch_delivers_each_later_record_once(partition: Partiti
     assert member.poll() == []
 
 
-def test_a_fetch_gets_the_window_that_its_acknowledgements_free(partition: Partition) -> None:
+def test_a_share_fetch_can_use_the_record_locks_that_its_own_acknowledgements_release(partition: Partition) -> None:
     """KAFKA-19227: the fetch waited until it timed out."""
     member = Member(Queue(partition, 100, 100, configs={"share.partition.max.record.locks": 100}))
     assert member.take(MaxRecords=100) == [(0, 99, 1)]
@@ -263,7 +267,7 @@ def test_a_fetch_gets_the_window_that_its_acknowledgements_free(partition: Parti
     assert time.monotonic() - began < 9
 
 
-def test_a_fetch_without_partitions_blocks_nobody(partition: Partition) -> None:
+def test_a_share_fetch_without_partitions_does_not_block_other_fetches(partition: Partition) -> None:
     """KAFKA-17210."""
     idle, member = Member(queue := Queue(partition, 1)), Member(queue)
     assert idle.poll(Topics=[]) == []
@@ -271,7 +275,7 @@ def test_a_fetch_without_partitions_blocks_nobody(partition: Partition) -> None:
 
 
 @pytest.mark.parametrize("is_added", [True, False], ids=["added", "original"])
-def test_latest_skips_nothing_in_an_added_partition(
+def test_share_auto_offset_reset_latest_skips_nothing_in_an_added_partition(
     brokers: Brokers, partition: Partition, target: str, is_added: bool
 ) -> None:
     """KAFKA-20742, which Kafka 4.3 has. Partition 1 gets a record before the group first fetches it."""

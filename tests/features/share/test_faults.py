@@ -35,7 +35,9 @@ def test_a_waiting_fetch_wakes_for_new_and_released_records(partition: Partition
 
 
 @pytest.mark.parametrize("copies_record", [True, False])
-def test_dead_letters_name_their_origin(brokers: Brokers, partition: Partition, copies_record: bool) -> None:
+def test_dead_letters_have_headers_that_identify_the_original_record(
+    brokers: Brokers, partition: Partition, copies_record: bool
+) -> None:
     dead = queues.dead_letter_topic(brokers)
     configs = {DEAD_LETTERS: dead.topic, COPY_RECORD: str(copies_record).lower(), "share.delivery.count.limit": 2}
     member = Member(queue := Queue(partition, 3, configs=configs))
@@ -57,7 +59,7 @@ def test_dead_letters_name_their_origin(brokers: Brokers, partition: Partition, 
     ({}, "dlq.closed", "lacks errors.deadletterqueue.group.enable=true"),
     (CONSENT | COMPACT, "dlq.compacted", "is compacted"),
 ])
-def test_a_dead_letter_waits_for_a_suitable_topic(
+def test_a_dead_letter_is_kept_until_a_valid_dead_letter_topic_exists(
     brokers: Brokers, partition: Partition, config: dict[str, str], name: str, reason: str
 ) -> None:
     """Kafka 4.4.0 drops the record."""
@@ -73,7 +75,9 @@ def test_a_dead_letter_waits_for_a_suitable_topic(
     assert until("the dead letter", LIMIT_S, dead.read) == ["k0=v"]
 
 
-def test_a_record_that_is_deleted_while_it_waits_leaves_its_origin(brokers: Brokers, partition: Partition) -> None:
+def test_a_record_deleted_before_its_dead_letter_is_written_gives_one_with_headers_only(
+    brokers: Brokers, partition: Partition
+) -> None:
     member = Member(queue := Queue(partition, 3, configs={DEAD_LETTERS: "dlq.late", COPY_RECORD: "true"}))
     member.take()
     assert not member.acknowledge((0, 2, REJECT))
@@ -85,7 +89,7 @@ def test_a_record_that_is_deleted_while_it_waits_leaves_its_origin(brokers: Brok
     until("archived records", LIMIT_S, lambda: queue.progress() == (3, 0))
 
 
-def test_a_record_that_is_compacted_while_it_is_held_leaves_its_origin(brokers: Brokers) -> None:
+def test_an_acquired_record_that_compaction_removes_gives_a_dead_letter_with_headers_only(brokers: Brokers) -> None:
     partition = Partition(brokers, COMPACT)
     dead = queues.dead_letter_topic(brokers)
     member = Member(Queue(partition, 3, configs={DEAD_LETTERS: dead.topic, COPY_RECORD: "true"}))
@@ -98,7 +102,7 @@ def test_a_record_that_is_compacted_while_it_is_held_leaves_its_origin(brokers: 
     assert [(it.headers[2][1], it.value) for it in letters] == [(b"0", None), (b"1", b"k1=v"), (b"2", None)]
 
 
-def test_an_old_gap_in_a_compacted_batch_gives_few_dead_letters(brokers: Brokers) -> None:
+def test_rejecting_offsets_that_compaction_removed_earlier_writes_few_dead_letters(brokers: Brokers) -> None:
     partition = Partition(brokers, COMPACT)
     dead = queues.dead_letter_topic(brokers)
     partition.append("first=v", *["same=v"] * 99)
@@ -126,7 +130,7 @@ def test_invalid_dead_letter_settings_are_rejected(partition: Partition) -> None
         assert queues.alter_configs(queue.connect(), queue.group, invalid) == {Code.INVALID_CONFIG}, invalid
 
 
-def test_a_session_without_a_member_cannot_undo_a_reset_or_a_deletion(partition: Partition) -> None:
+def test_a_share_session_without_a_member_cannot_undo_an_offset_reset_or_a_deletion(partition: Partition) -> None:
     member = Member(queue := Queue(partition, 10))
     member.take()
     member.leave()
@@ -138,7 +142,7 @@ def test_a_session_without_a_member_cannot_undo_a_reset_or_a_deletion(partition:
     assert queue.progress() == (-1, -1)
 
 
-def test_a_deleted_topic_loses_its_state(brokers: Brokers) -> None:
+def test_deleting_a_topic_deletes_its_share_group_state(brokers: Brokers) -> None:
     partition = Partition(brokers, {"file.delete.delay.ms": "500"})
     member = Member(queue := Queue(partition, 2, group="c"))  # This id belongs to partition 0 of the offsets topic.
     member.take()
@@ -150,7 +154,7 @@ def test_a_deleted_topic_loses_its_state(brokers: Brokers) -> None:
     assert errors(member.send("ShareFetch")) == {Code.UNKNOWN_TOPIC_ID}
 
 
-def test_a_session_keeps_few_unknown_partitions(partition: Partition) -> None:
+def test_a_share_session_with_too_many_unknown_partitions_is_closed(partition: Partition) -> None:
     member = Member(Queue(partition))
     for indexes, later in (range(256), Code.UNKNOWN_TOPIC_ID), ([256], Code.SHARE_SESSION_NOT_FOUND):
         topic = {"TopicId": b"u" * 16, "Partitions": [{"PartitionIndex": index} for index in indexes]}
@@ -158,7 +162,7 @@ def test_a_session_keeps_few_unknown_partitions(partition: Partition) -> None:
         assert errors(member.send("ShareFetch")) == {later}
 
 
-def test_group_commands(brokers: Brokers, partition: Partition) -> None:
+def test_the_group_commands_work_on_share_groups(brokers: Brokers, partition: Partition) -> None:
     queue = Queue(partition, 10)
     cli = brokers.cluster.cli
     cli.run(f"group reset-offsets {queue.group} --share --topic {partition.topic} --to-offset=3 --execute -o json")
@@ -175,7 +179,9 @@ def test_group_commands(brokers: Brokers, partition: Partition) -> None:
 
 
 @pytest.mark.parametrize("victims", [(1,), (1, 2, 3)], ids=["leader", "all"])
-def test_state_survives_a_kill(start_cluster: Callable[..., OttlaProcesses], victims: tuple[int, ...]) -> None:
+def test_share_group_state_survives_a_broker_kill(
+    start_cluster: Callable[..., OttlaProcesses], victims: tuple[int, ...]
+) -> None:
     brokers = Brokers(cluster := start_cluster(SETTINGS))
     partition, dead = Partition(brokers), "dlq.jobs"
     latest = Member(Queue(partition, configs={"share.auto.offset.reset": "latest"}, group=brokers.key_on(1, GROUP)))
@@ -198,7 +204,7 @@ def test_state_survives_a_kill(start_cluster: Callable[..., OttlaProcesses], vic
     assert Partition(brokers, topic=dead).read() == ["k0=v"]
 
 
-def test_locks_survive_a_coordinator_failover(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_acquisition_locks_survive_a_coordinator_failover(start_cluster: Callable[..., OttlaProcesses]) -> None:
     brokers = Brokers(cluster := start_cluster(SETTINGS | {"group.share.max.share.sessions": "1"}))
     member = Member(queue := Queue(Partition(brokers), 2, group=brokers.key_on(2, GROUP)))
     member.take()

@@ -62,13 +62,13 @@ class Instance:
         return found[-1]
 
 
-def test_a_client_without_a_subscription_gets_no_subscription_id(shared_cluster: OttlaProcesses) -> None:
+def test_a_client_without_a_telemetry_subscription_gets_no_subscription_id(shared_cluster: OttlaProcesses) -> None:
     assert Instance(shared_cluster, "late").offer["SubscriptionId"] == 0
     subscribe(shared_cluster, "late")
     assert Instance(shared_cluster, "late").offer["SubscriptionId"] != 0
 
 
-def test_deltas_add_up_and_end_with_the_connection(shared_cluster: OttlaProcesses) -> None:
+def test_pushed_delta_metrics_add_up_and_disappear_when_the_connection_closes(shared_cluster: OttlaProcesses) -> None:
     subscribe(shared_cluster, "sums", metrics="wanted.")
     instance = Instance(shared_cluster, "sums")
     metrics = payload("wanted.records", "other.records", topic='a"b\n', client_id="forged")
@@ -80,7 +80,7 @@ def test_deltas_add_up_and_end_with_the_connection(shared_cluster: OttlaProcesse
     until("no series", 10, lambda: not values(shared_cluster, "kafka_client_wanted_records_total"))
 
 
-def test_invalid_pushes_get_kafkas_errors(shared_cluster: OttlaProcesses) -> None:
+def test_invalid_push_telemetry_requests_get_kafkas_error_codes(shared_cluster: OttlaProcesses) -> None:
     subscribe(shared_cluster, "invalid")
     instance, large = Instance(shared_cluster, "invalid"), bytes(2 << 20)
     assert instance.push_when_due(b"\xff") == {INVALID_RECORD}
@@ -94,7 +94,7 @@ def test_invalid_pushes_get_kafkas_errors(shared_cluster: OttlaProcesses) -> Non
     assert [instance.push(b"", Terminating=True) for _ in range(2)] == [set(), {requests.INVALID_REQUEST}]
 
 
-def test_the_series_of_a_client_are_limited(shared_cluster: OttlaProcesses) -> None:
+def test_the_number_of_metric_series_per_client_is_limited(shared_cluster: OttlaProcesses) -> None:
     subscribe(shared_cluster, "many")
     instance, before = (
         Instance(shared_cluster, "many"),
@@ -105,7 +105,7 @@ def test_the_series_of_a_client_are_limited(shared_cluster: OttlaProcesses) -> N
     assert sum(values(shared_cluster, "ottla_client_metrics_dropped_total")) == before + 500
 
 
-def test_a_new_instance_id_waits_for_the_interval(shared_cluster: OttlaProcesses) -> None:
+def test_a_new_client_instance_id_does_not_bypass_the_push_interval(shared_cluster: OttlaProcesses) -> None:
     subscribe(shared_cluster, "churn", 3_600_000)
     instance = Instance(shared_cluster, "churn")
     assert not instance.push(b"")
@@ -115,7 +115,9 @@ def test_a_new_instance_id_waits_for_the_interval(shared_cluster: OttlaProcesses
 
 
 @pytest.mark.parametrize(("label", "weight"), [("short", 1), ("l" * 250, 2)], ids=["short", "long"])
-def test_a_page_has_a_limited_number_of_client_series(shared_cluster: OttlaProcesses, label: str, weight: int) -> None:
+def test_the_metrics_endpoint_has_a_limited_number_of_client_series(
+    shared_cluster: OttlaProcesses, label: str, weight: int
+) -> None:
     def count() -> int:
         return sum(line.startswith("kafka_client_") for line in lines(shared_cluster, 1))
 
@@ -129,7 +131,9 @@ def test_a_page_has_a_limited_number_of_client_series(shared_cluster: OttlaProce
         instance.client.close()
 
 
-def test_the_console_shows_librdkafka_with_its_risks_and_metrics(shared_cluster: OttlaProcesses) -> None:
+def test_the_console_shows_a_librdkafka_client_with_its_risky_settings_and_metrics(
+    shared_cluster: OttlaProcesses
+) -> None:
     subscribe(shared_cluster, "careless", 500)
     topics.create(shared_cluster.bootstrap, "clicks", partitions=1)
     producer = Producer({"bootstrap.servers": shared_cluster.bootstrap, "client.id": "careless", "acks": 1})
@@ -142,7 +146,7 @@ def test_the_console_shows_librdkafka_with_its_risks_and_metrics(shared_cluster:
 
 
 @pytest.mark.kafka_home
-def test_kafkas_tool_subscribes_to_a_java_producer(shared_cluster: OttlaProcesses) -> None:
+def test_kafka_client_metrics_sh_subscribes_to_the_metrics_of_a_java_producer(shared_cluster: OttlaProcesses) -> None:
     home, server = kafka.kafka_home(), ("--bootstrap-server", shared_cluster.bootstrap)
 
     def tool(line: str) -> str:
@@ -162,7 +166,9 @@ def test_kafkas_tool_subscribes_to_a_java_producer(shared_cluster: OttlaProcesse
     assert "java" not in tool("--list").split()
 
 
-def test_a_user_sees_others_only_with_describe_on_the_cluster(request: pytest.FixtureRequest, binary: Path) -> None:
+def test_seeing_the_clients_of_other_users_needs_describe_on_the_cluster(
+    request: pytest.FixtureRequest, binary: Path
+) -> None:
     with running(AuthorizedNode("processes", binary), request.session) as node:
         cli = node.admin_cli().login("allow")
 

@@ -24,7 +24,9 @@ _COORDINATOR_REQUESTS = {
 
 
 @pytest.mark.parametrize("versions", [*(Versions(n, min(n, 3), n, 7 + n, n, n) for n in range(5)), V2])
-def test_every_request_version_commits_and_is_fenced(producer: Producer, offset: GroupOffset) -> None:
+def test_transactions_commit_and_old_producers_are_fenced_in_every_api_version(
+    producer: Producer, offset: GroupOffset
+) -> None:
     partition, versions = offset.partition, producer.versions
     producer.send(partition, "committed")
     producer.send_offset(offset, 1)
@@ -46,7 +48,7 @@ def test_every_request_version_commits_and_is_fenced(producer: Producer, offset:
     assert (producer.describe(), partition.read(), offset.stable()) == (before, ["committed"], 1)
 
 
-def test_init_bumps_the_epoch_once_per_request(brokers: Brokers) -> None:
+def test_init_producer_id_bumps_the_epoch_once_per_request(brokers: Brokers) -> None:
     first = Producer(brokers, V2).start()
     second = first.successor()
     assert (first.epoch, second.epoch, second.producer_id) == (0, 1, first.producer_id)
@@ -69,7 +71,7 @@ def test_a_producer_bumps_its_own_epoch_during_a_transaction(producer: Producer,
     ({"timeout_ms": -1}, Code.INVALID_TRANSACTION_TIMEOUT), (dict(producer_id=5), Code.INVALID_REQUEST),
     (dict(epoch=5), Code.INVALID_REQUEST),
 ])
-def test_an_invalid_init_creates_no_state(brokers: Brokers, fields: Message, error: Code) -> None:
+def test_an_invalid_init_producer_id_request_creates_no_state(brokers: Brokers, fields: Message, error: Code) -> None:
     producer = Producer(brokers, V2, **fields)
     assert producer.init_producer_id() == error
     assert producer.describe()["ErrorCode"] == Code.TRANSACTIONAL_ID_NOT_FOUND
@@ -86,7 +88,9 @@ def test_another_broker_responds_with_not_coordinator(producer: Producer) -> Non
         assert producer.brokers.send(other, api, 4, **producer.identity, **fields)["ErrorCode"] == Code.NOT_COORDINATOR
 
 
-def test_a_wrong_identity_changes_nothing(producer: Producer, partition: Partition, offset: GroupOffset) -> None:
+def test_a_request_with_a_wrong_producer_id_or_epoch_changes_nothing(
+    producer: Producer, partition: Partition, offset: GroupOffset
+) -> None:
     before, unmapped = producer.describe(), Code.INVALID_PRODUCER_ID_MAPPING
     for wrong, from_coordinator, from_leader in (
         (producer.copy(transactional_id=unique("unknown")), unmapped, unmapped),
@@ -99,7 +103,9 @@ def test_a_wrong_identity_changes_nothing(producer: Producer, partition: Partiti
     assert (producer.describe(), partition.offset(committed=False), offset.fetch()) == (before, 0, -1)
 
 
-def test_one_unknown_partition_fails_the_whole_add(brokers: Brokers, partition: Partition) -> None:
+def test_one_unknown_partition_fails_the_whole_add_partitions_to_txn_request(
+    brokers: Brokers, partition: Partition
+) -> None:
     producer = Producer(brokers, V1).start()
     errors = producer.add_partitions(partition.topic, unique("absent"))
     assert errors == [Code.OPERATION_NOT_ATTEMPTED, Code.UNKNOWN_TOPIC_OR_PARTITION]
@@ -117,12 +123,14 @@ def test_end_txn_can_be_repeated_but_not_reversed(producer: Producer, partition:
     assert partition.markers() == [(outcome, producer.epoch)]
 
 
-def test_version_1_cannot_end_an_empty_transaction(brokers: Brokers) -> None:
+def test_transaction_version_1_cannot_end_an_empty_transaction(brokers: Brokers) -> None:
     producer = Producer(brokers, V1).start()
     assert producer.end_txn(commit=True) == producer.end_txn(commit=False) == Code.INVALID_TXN_STATE
 
 
-def test_version_2_can_only_abort_an_empty_transaction(brokers: Brokers, partition: Partition) -> None:
+def test_transaction_version_2_can_abort_but_not_commit_an_empty_transaction(
+    brokers: Brokers, partition: Partition
+) -> None:
     producer = Producer(brokers, V2).start().successor()
     assert producer.copy(epoch=0).end_txn(commit=False) == Code.PRODUCER_FENCED
     for state in ("Empty", "CompleteAbort", "CompleteCommit"):
@@ -138,7 +146,9 @@ def test_version_2_can_only_abort_an_empty_transaction(brokers: Brokers, partiti
 
 
 @pytest.mark.full
-def test_a_timeout_aborts_and_fences(brokers: Brokers, versions: Versions, offset: GroupOffset) -> None:
+def test_a_transaction_timeout_aborts_the_transaction_and_fences_the_producer(
+    brokers: Brokers, versions: Versions, offset: GroupOffset
+) -> None:
     partition, producer = offset.partition, Producer(brokers, versions, timeout_ms=3000).start()
     offset.commit(1)
     began = time.monotonic()
@@ -157,7 +167,9 @@ def test_a_timeout_aborts_and_fences(brokers: Brokers, versions: Versions, offse
 
 
 @pytest.mark.full
-def test_an_idle_id_expires_unless_its_transaction_is_open(start_cluster: Callable[..., LocalCluster]) -> None:
+def test_an_idle_transactional_id_expires_unless_its_transaction_is_open(
+    start_cluster: Callable[..., LocalCluster]
+) -> None:
     brokers = Brokers(start_cluster(SETTINGS | {
         "transactional.id.expiration.ms": "4000", "transaction.remove.expired.transaction.cleanup.interval.ms": "200",
     }))
@@ -173,7 +185,7 @@ def test_an_idle_id_expires_unless_its_transaction_is_open(start_cluster: Callab
     assert partition.read() == ["a"]
 
 
-def test_a_commit_skips_a_deleted_topic(producer: Producer, partition: Partition) -> None:
+def test_a_transaction_commits_although_one_of_its_topics_was_deleted(producer: Producer, partition: Partition) -> None:
     deleted = Partition(producer.brokers)
     producer.send(deleted, "a")
     producer.send(partition, "b")

@@ -54,7 +54,9 @@ def assert_history(producer: Producer, offset: GroupOffset) -> None:
     assert (offset.fetch(), offset.fetch(require_stable=False)) == ("UNSTABLE_OFFSET_COMMIT", 0)
 
 
-def test_an_open_transaction_survives_the_loss_of_each_role(producer: Producer, offset: GroupOffset) -> None:
+def test_an_open_transaction_survives_the_loss_of_its_coordinator_or_a_partition_leader(
+    producer: Producer, offset: GroupOffset
+) -> None:
     cluster, partition = producer.brokers.cluster, offset.partition
     write_history(producer, offset)
     for role in (producer.coordinator, partition.leader, offset.coordinator):
@@ -113,7 +115,7 @@ def test_a_new_coordinator_completes_a_decided_transaction(brokers: Brokers, ver
         assert partition.offset() == partition.offset(committed=False)
 
 
-def test_a_new_coordinator_enforces_the_timeout(brokers: Brokers, offset: GroupOffset) -> None:
+def test_a_new_coordinator_enforces_the_transaction_timeout(brokers: Brokers, offset: GroupOffset) -> None:
     offset.commit(1)
     producer, began = Producer(brokers, V2, timeout_ms=3000).start(), time.monotonic()
     producer.send(offset.partition, "aborted")
@@ -166,7 +168,9 @@ def test_a_new_replica_learns_of_a_transaction_whose_start_was_deleted(brokers: 
 
 
 @pytest.mark.parametrize("missed", ["abort", "commit"])
-def test_a_replica_misses_a_marker_that_is_then_compacted_away(producer: Producer, missed: str) -> None:
+def test_a_replica_that_missed_a_compacted_transaction_marker_keeps_the_right_outcome(
+    producer: Producer, missed: str
+) -> None:
     cluster, partition = producer.brokers.cluster, Partition(producer.brokers, COMPACT)
     producer.send(partition, "first=1")
     cluster.kill(2)
@@ -186,7 +190,7 @@ def test_a_replica_misses_a_marker_that_is_then_compacted_away(producer: Produce
     assert partition.offset() == partition.offset(committed=False)
 
 
-def test_compaction_leaves_no_marker_without_its_record(producer: Producer) -> None:
+def test_compaction_leaves_no_empty_control_batch(producer: Producer) -> None:
     """kafka-python and aiokafka raise an error on an empty control batch under read_committed."""
     partition = Partition(producer.brokers, COMPACT)
     producer.send(partition, "aborted")
@@ -202,7 +206,7 @@ def test_compaction_leaves_no_marker_without_its_record(producer: Producer) -> N
     assert partition.read() == ["a"]
 
 
-def test_the_next_transaction_needs_no_retry(producer: Producer, offset: GroupOffset) -> None:
+def test_a_transaction_can_begin_right_after_a_commit_without_a_retry(producer: Producer, offset: GroupOffset) -> None:
     offset.commit(0)
     producer.brokers.retried.clear()
     for number in range(30):
@@ -213,7 +217,9 @@ def test_the_next_transaction_needs_no_retry(producer: Producer, offset: GroupOf
     assert not producer.brokers.retried & {Code.CONCURRENT_TRANSACTIONS, Code.NOT_ENOUGH_REPLICAS}
 
 
-def test_a_commit_at_the_last_epoch_returns_a_new_producer_id(start_cluster: Callable[..., LocalCluster]) -> None:
+def test_a_commit_at_the_maximum_producer_epoch_returns_a_new_producer_id(
+    start_cluster: Callable[..., LocalCluster]
+) -> None:
     brokers = Brokers(start_cluster(SETTINGS | {"log.flush.interval.messages": "1000000"}, brokers=1))
     partition, producer = Partition(brokers), Producer(brokers, V2).start()
     with Client(brokers.addresses[1]) as connection:

@@ -16,7 +16,9 @@ from harness.protocol.versions import V2
 
 
 @pytest.mark.full
-def test_debug_check_and_dump_log_accept_the_log(start_cluster: Callable[..., LocalCluster], binary: Path) -> None:
+def test_debug_check_and_dump_log_accept_a_compacted_log_with_transactions(
+    start_cluster: Callable[..., LocalCluster], binary: Path
+) -> None:
     cluster = start_cluster(SETTINGS)
     brokers = Brokers(cluster)
     partition, first, second = Partition(brokers, COMPACT), Producer(brokers, V2).start(), Producer(brokers, V2).start()

@@ -61,7 +61,9 @@ def test_aborted_records_are_hidden_from_every_start_offset(producer: Producer) 
 
 
 @pytest.mark.parametrize(("version", "error"), [(10, Code.INVALID_TXN_STATE), (11, Code.TRANSACTION_ABORTABLE)])
-def test_version_1_writes_are_verified(brokers: Brokers, partition: Partition, version: int, error: Code) -> None:
+def test_transaction_version_1_verifies_that_a_written_partition_was_added(
+    brokers: Brokers, partition: Partition, version: int, error: Code
+) -> None:
     producer = Producer(brokers, V1._replace(produce=version)).start()
     assert producer.produce(partition, "not added") == error
     producer.send(partition, "a")
@@ -70,7 +72,7 @@ def test_version_1_writes_are_verified(brokers: Brokers, partition: Partition, v
     assert partition.offset() == partition.offset(committed=False) == 2
 
 
-def test_version_1_sequences_continue_across_transactions(brokers: Brokers, partition: Partition) -> None:
+def test_transaction_version_1_sequences_continue_across_transactions(brokers: Brokers, partition: Partition) -> None:
     producer = Producer(brokers, V1).start()
     producer.send(partition, "a", "b")
     producer.commit()
@@ -79,7 +81,7 @@ def test_version_1_sequences_continue_across_transactions(brokers: Brokers, part
     assert producer.produce(partition, "c", sequence=2) == Code.NONE
 
 
-def test_version_2_sequences_start_at_zero(brokers: Brokers, partition: Partition) -> None:
+def test_transaction_version_2_sequences_start_at_zero(brokers: Brokers, partition: Partition) -> None:
     producer = Producer(brokers, V2).start()
     for _ in range(2):
         assert producer.produce(partition, "rejected", sequence=1) == Code.OUT_OF_ORDER_SEQUENCE_NUMBER
@@ -96,7 +98,9 @@ def test_a_repeated_batch_is_stored_once(producer: Producer, partition: Partitio
     assert partition.read() == ["a", "b"]
 
 
-def test_pipelined_batches_keep_their_order_during_verification(producer: Producer, partition: Partition) -> None:
+def test_pipelined_batches_keep_their_order_during_transaction_verification(
+    producer: Producer, partition: Partition
+) -> None:
     producer.add_partitions(partition.topic)
     assert partition.offset() == 0
     with Client(producer.brokers.addresses[partition.leader()]) as connection:
@@ -107,7 +111,9 @@ def test_pipelined_batches_keep_their_order_during_verification(producer: Produc
         assert [only_partition(connection.receive())["BaseOffset"] for _ in range(5)] == list(range(5))
 
 
-def test_misplaced_batches_are_rejected(producer: Producer, partition: Partition) -> None:
+def test_produce_rejects_batches_with_a_wrong_transactional_flag_or_for_an_internal_topic(
+    producer: Producer, partition: Partition
+) -> None:
     producer.send(partition, "a")
     for transactional, error in ((True, Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED), (False, Code.INVALID_TXN_STATE)):
         records = batch(["rejected"], producer.producer_id, producer.epoch, 1, transactional)
@@ -127,7 +133,9 @@ def test_an_added_partition_without_records_gets_a_marker(brokers: Brokers, part
     assert (partition.markers(), partition.fetch()["AbortedTransactions"]) == ([("abort", 0)], [])
 
 
-def test_an_operator_abort_checks_both_epochs(producer: Producer, partition: Partition) -> None:
+def test_an_operators_abort_checks_the_producer_epoch_and_the_coordinator_epoch(
+    producer: Producer, partition: Partition
+) -> None:
     producer = producer.successor()
     producer.send(partition, "a")
     producer.commit()
@@ -149,7 +157,7 @@ def test_an_operator_abort_checks_both_epochs(producer: Producer, partition: Par
 
 
 @pytest.mark.parametrize(("outcome", "expected"), [("commit", ["b", "c"]), ("abort", ["c"])])
-def test_delete_records_inside_an_open_transaction(
+def test_a_transaction_stays_open_after_delete_records_removes_its_first_record(
     producer: Producer, partition: Partition, outcome: str, expected: list[str]
 ) -> None:
     producer.send(partition, "a")
@@ -162,7 +170,7 @@ def test_delete_records_inside_an_open_transaction(
 
 
 @pytest.mark.full
-def test_retention_inside_an_open_transaction(producer: Producer) -> None:
+def test_a_transaction_stays_open_after_retention_removes_its_first_record(producer: Producer) -> None:
     partition = Partition(producer.brokers, {"retention.ms": "3600000"})
     producer.send(partition, "expired", timestamp=1000)
     until("retention", LIMIT_S, lambda: partition.offset(EARLIEST) == 1, poll_s=0.2)

@@ -23,7 +23,9 @@ def test_an_offset_is_pending_until_its_transaction_ends(producer: Producer, off
         assert offset.stable() == after
 
 
-def test_only_the_pending_partition_is_unstable(producer: Producer, offset: GroupOffset) -> None:
+def test_only_a_partition_with_a_pending_offset_gets_unstable_offset_commit(
+    producer: Producer, offset: GroupOffset
+) -> None:
     other = GroupOffset(Partition(producer.brokers), offset.group)
     offset.commit(1)
     other.commit(2)
@@ -42,7 +44,7 @@ def test_one_transaction_commits_offsets_of_several_groups(producer: Producer, p
     assert [offset.stable() for offset in offsets] == list(range(5))
 
 
-def test_the_later_write_wins_between_two_transactions(producer: Producer, offset: GroupOffset) -> None:
+def test_the_later_offset_commit_wins_between_two_transactions(producer: Producer, offset: GroupOffset) -> None:
     other = Producer(producer.brokers, producer.versions).start()
     producer.send_offset(offset, 1)
     other.send_offset(offset, 2)
@@ -75,12 +77,14 @@ def test_a_stale_group_member_is_fenced(producer: Producer, offset: GroupOffset)
 
 
 @pytest.mark.parametrize(("version", "error"), [(3, Code.INVALID_TXN_STATE), (4, Code.TRANSACTION_ABORTABLE)])
-def test_version_1_offsets_are_verified(brokers: Brokers, offset: GroupOffset, version: int, error: Code) -> None:
+def test_transaction_version_1_rejects_txn_offset_commit_without_add_offsets_to_txn(
+    brokers: Brokers, offset: GroupOffset, version: int, error: Code
+) -> None:
     producer = Producer(brokers, V1._replace(offset_commit=version)).start()
     assert (producer.txn_offset_commit(offset, 1), offset.fetch()) == (error, -1)
 
 
-def test_an_invalid_offset_is_not_pending(producer: Producer, offset: GroupOffset) -> None:
+def test_a_rejected_transactional_offset_does_not_become_pending(producer: Producer, offset: GroupOffset) -> None:
     absent = GroupOffset(Partition(producer.brokers, topic=unique("absent")), offset.group)
     producer.add_offsets(offset)
     assert producer.txn_offset_commit(absent, 1) == Code.UNKNOWN_TOPIC_OR_PARTITION
@@ -89,7 +93,9 @@ def test_an_invalid_offset_is_not_pending(producer: Producer, offset: GroupOffse
 
 
 @pytest.mark.parametrize("api", ["DeleteGroups", "OffsetDelete"], ids=["group", "offset"])
-def test_a_deletion_covers_pending_offsets(producer: Producer, offset: GroupOffset, api: str) -> None:
+def test_deleting_a_group_or_its_offsets_also_deletes_pending_transactional_offsets(
+    producer: Producer, offset: GroupOffset, api: str
+) -> None:
     producer.send_offset(offset, 1)
     if api == "DeleteGroups":
         (response,) = producer.brokers.call(offset.coordinator, api, 0, GroupsNames=[offset.group])["Results"]

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 @pytest.mark.quick
 @pytest.mark.parametrize("commit", [True, False])
-def test_version_2_rejects_delayed_requests(brokers: Brokers, offset: GroupOffset, commit: bool) -> None:
+def test_transaction_version_2_rejects_delayed_requests(brokers: Brokers, offset: GroupOffset, commit: bool) -> None:
     """https://jepsen.io/analyses/bufstream-0.1.0 (KAFKA-17754): a delayed EndTxn ended the next transaction (guarantee `transaction-fencing`)."""
     partition, producer = offset.partition, Producer(brokers, V2).start()
     producer.send(partition, "first")
@@ -31,7 +31,7 @@ def test_version_2_rejects_delayed_requests(brokers: Brokers, offset: GroupOffse
     assert (partition.read(), offset.fetch()) == (["first" if commit else "second"], -1)
 
 
-def test_version_1_cannot_recognize_a_delayed_end_txn(brokers: Brokers, partition: Partition) -> None:
+def test_transaction_version_1_cannot_recognize_a_delayed_end_txn(brokers: Brokers, partition: Partition) -> None:
     """The same report. This is the limit of protocol version 1 that docs/guide/transactions.md describes."""
     producer = Producer(brokers, V1).start()
     producer.send(partition, "first")
@@ -73,7 +73,7 @@ def test_a_timestamp_lookup_respects_the_isolation_level(producer: Producer, par
     assert partition.offset(now) == 1
 
 
-def test_a_transaction_takes_one_extra_offset(producer: Producer, partition: Partition) -> None:
+def test_a_transaction_uses_exactly_one_extra_offset_for_its_marker(producer: Producer, partition: Partition) -> None:
     """https://github.com/redpanda-data/redpanda/issues/13364: offsets after an abort differed from Kafka's."""
     producer.send(partition, "a", "b", "c")
     producer.abort()
@@ -81,7 +81,7 @@ def test_a_transaction_takes_one_extra_offset(producer: Producer, partition: Par
     assert partition.offset() == 4
 
 
-def test_a_waiting_fetch_gets_the_aborted_list(producer: Producer, partition: Partition) -> None:
+def test_a_long_poll_fetch_returns_the_list_of_aborted_transactions(producer: Producer, partition: Partition) -> None:
     """https://github.com/streamnative/kop/issues/1283: a tailing consumer saw records that were aborted later."""
     with ThreadPoolExecutor() as pool:
         for start in (0, 2, 4):
@@ -94,7 +94,9 @@ def test_a_waiting_fetch_gets_the_aborted_list(producer: Producer, partition: Pa
             assert aborted == [{"ProducerId": producer.producer_id, "FirstOffset": start}]
 
 
-def test_a_stable_offset_is_never_stale(producer: Producer, offset: GroupOffset) -> None:
+def test_offset_fetch_with_require_stable_never_returns_an_outdated_offset(
+    producer: Producer, offset: GroupOffset
+) -> None:
     """https://github.com/redpanda-data/redpanda/issues/9571: a consumer resumed from the offset before a commit."""
     for number in range(20):
         producer.send_offset(offset, number)
@@ -102,7 +104,9 @@ def test_a_stable_offset_is_never_stale(producer: Producer, offset: GroupOffset)
         assert offset.fetch() in (number, "UNSTABLE_OFFSET_COMMIT")
 
 
-def test_a_marker_does_not_apply_to_the_next_offsets(producer: Producer, offset: GroupOffset) -> None:
+def test_a_transaction_marker_does_not_apply_to_the_offsets_of_the_next_transaction(
+    producer: Producer, offset: GroupOffset
+) -> None:
     """https://github.com/apache/kafka/pull/18168 (KAFKA-17507): the next transaction overtook a marker's effect."""
     for number in range(20):
         producer.send_offset(offset, number)
@@ -112,7 +116,7 @@ def test_a_marker_does_not_apply_to_the_next_offsets(producer: Producer, offset:
         assert producer.end_txn(commit=False) == Code.NONE
 
 
-def test_a_plain_commit_supersedes_a_pending_offset(producer: Producer, offset: GroupOffset) -> None:
+def test_a_non_transactional_offset_commit_supersedes_a_pending_offset(producer: Producer, offset: GroupOffset) -> None:
     """https://github.com/redpanda-data/redpanda/pull/31483: memory and log ordered the two commits differently."""
     producer.send_offset(offset, 2)
     offset.commit(1)
@@ -128,7 +132,7 @@ def test_a_group_with_only_pending_offsets_does_not_expire(producer: Producer, o
     assert offset.stable() == 1
 
 
-def test_a_producer_outlives_its_deleted_records(producer: Producer, partition: Partition) -> None:
+def test_a_producer_can_continue_after_all_its_records_are_deleted(producer: Producer, partition: Partition) -> None:
     """https://github.com/apache/kafka/pull/5448 (KAFKA-7190): purging a topic caused UNKNOWN_PRODUCER_ID."""
     producer.send(partition, "a")
     producer.commit()
@@ -139,7 +143,7 @@ def test_a_producer_outlives_its_deleted_records(producer: Producer, partition: 
     assert partition.read() == ["b"]
 
 
-def test_an_aborted_record_does_not_replace_a_committed_one(producer: Producer) -> None:
+def test_compaction_does_not_replace_a_committed_record_with_an_aborted_one(producer: Producer) -> None:
     """https://github.com/redpanda-data/redpanda/issues/4827: compaction kept the last record, even if aborted."""
     partition = Partition(producer.brokers, COMPACT)
     producer.send(partition, "key=old", "key=committed")
@@ -170,7 +174,9 @@ def test_a_replica_built_from_a_compacted_log_hides_aborted_records(producer: Pr
     assert is_clean()
 
 
-def test_a_new_process_commits_with_a_stored_id_and_epoch(brokers: Brokers, offset: GroupOffset) -> None:
+def test_a_new_process_can_commit_a_transaction_with_a_stored_producer_id_and_epoch(
+    brokers: Brokers, offset: GroupOffset
+) -> None:
     """After a restart, Flink's sink commits the transactions of its checkpoint like this, in the older protocol."""
     partition, producer = offset.partition, Producer(brokers, V2).start()
     producer.send(partition, "checkpointed")

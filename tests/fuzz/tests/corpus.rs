@@ -62,7 +62,7 @@ macro_rules! each_target {
         )*
 
         #[test]
-        fn every_target_has_a_test() {
+        fn every_fuzz_target_has_a_test() {
             let tested = [$(stringify!($name)),*];
             assert!(TARGETS.iter().map(|target| target.0).eq(tested));
         }
@@ -72,7 +72,7 @@ macro_rules! each_target {
 each_target!(frames requests sasl tokens certificates produce responses batches segments config rpc metadata groups schemas payloads);
 
 #[test]
-fn regression_inputs_pass() {
+fn saved_fuzz_regression_inputs_pass() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
     for (name, run) in TARGETS {
         let Ok(entries) = fs::read_dir(directory.join(name)) else {

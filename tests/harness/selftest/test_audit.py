@@ -28,47 +28,47 @@ def _found(log: _Log, promised: dict[int, tuple[int, int]], sent: int) -> list[s
 
 
 class TestAuditFinds:
-    def test_nothing_in_a_correct_log(self) -> None:
+    def test_the_audit_accepts_a_correct_log(self) -> None:
         assert _found(_Log(0, 1, 2), {0: (0, 0), 1: (0, 1), 2: (0, 2)}, 3) == []
 
-    def test_nothing_when_unacknowledged_records_are_present_or_absent(self) -> None:
+    def test_the_audit_accepts_unacknowledged_records_whether_present_or_absent(self) -> None:
         assert _found(_Log(0, 2), {0: (0, 0)}, 4) == []
 
-    def test_a_lost_record(self) -> None:
+    def test_the_audit_reports_a_lost_record(self) -> None:
         assert _found(_Log(0, 1), {0: (0, 0), 1: (0, 1), 2: (0, 2)}, 3) == ["LOST"]
 
-    def test_a_duplicate(self) -> None:
+    def test_the_audit_reports_a_duplicate(self) -> None:
         assert _found(_Log(0, 1, 1), {0: (0, 0), 1: (0, 1)}, 2) == ["duplicate"]
 
-    def test_an_unacknowledged_duplicate(self) -> None:
+    def test_the_audit_reports_a_duplicate_of_an_unacknowledged_record(self) -> None:
         assert _found(_Log(0, 1, 1), {0: (0, 0)}, 2) == ["duplicate"]
 
-    def test_records_out_of_order(self) -> None:
+    def test_the_audit_reports_records_out_of_order(self) -> None:
         assert _found(_Log(0, 2, 1), {0: (0, 0), 1: (0, 2), 2: (0, 1)}, 3) == ["order"]
 
-    def test_a_record_at_the_wrong_offset(self) -> None:
+    def test_the_audit_reports_a_record_at_the_wrong_offset(self) -> None:
         assert _found(_Log(0, 1), {0: (0, 0), 1: (0, 5)}, 2) == ["moved"]
 
-    def test_a_lost_or_moved_record_that_was_acknowledged_without_an_offset(self) -> None:
+    def test_the_audit_reports_a_lost_or_moved_record_that_was_acknowledged_without_an_offset(self) -> None:
         assert _found(_Log(0, 1), {0: (0, 0), 1: (0, UNKNOWN_OFFSET)}, 2) == []
         assert _found(_Log(0), {0: (0, 0), 1: (0, UNKNOWN_OFFSET)}, 2) == ["LOST"]
         assert _found(_Log(0, 1), {0: (0, 0), 1: (1, UNKNOWN_OFFSET)}, 2) == ["moved"]
 
-    def test_a_record_that_was_never_sent(self) -> None:
+    def test_the_audit_reports_a_record_that_was_never_sent(self) -> None:
         assert _found(_Log(0, 7), {0: (0, 0)}, 2) == ["phantom"]
 
-    def test_an_offset_gap(self) -> None:
+    def test_the_audit_reports_an_offset_gap(self) -> None:
         assert _found(_Log(0, 1, 2, skipping=1), {0: (0, 0), 2: (0, 2)}, 3) == ["gap"]
 
 
 class TestStalls:
-    def test_a_stall_starts_at_the_send_or_the_previous_acknowledgement(self) -> None:
+    def test_a_produce_stall_is_measured_from_the_send_or_the_previous_acknowledgement(self) -> None:
         acks = AckLog()
         for sent, acked in ((0.0, 0.5), (0.1, 2.0), (9.0, 9.2)):
             acks.acknowledged(acks.sent(sent), 3, len(acks) - 1, acked)
         assert longest_stalls(acks) == {3: 1.5}
 
-    def test_acknowledgements_before_since_are_ignored(self) -> None:
+    def test_the_stall_measurement_ignores_acknowledgements_before_its_start_time(self) -> None:
         acks = AckLog()
         for sent, acked in ((0.0, 5.0), (6.0, 6.25)):
             acks.acknowledged(acks.sent(sent), 0, len(acks) - 1, acked)

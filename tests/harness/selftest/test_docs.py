@@ -26,7 +26,7 @@ def test_every_link_to_a_heading_resolves() -> None:
     assert broken == []
 
 
-def test_every_cited_id_is_defined_in_a_table() -> None:
+def test_every_id_that_the_docs_cite_is_defined_in_a_table() -> None:
     cells = [cell for page in PAGES for cell in re.findall(r"^\| ([^|]+) \|", page.read_text(), re.MULTILINE)]
     defined = set()
     for cell in (cell for cell in cells if re.fullmatch(rf"{_ID}(?:(?:, | – ){_ID})*", cell)):

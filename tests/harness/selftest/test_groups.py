@@ -52,34 +52,34 @@ def _owner(name: str, *records: int, stored: int | None = None, history: _Histor
 
 
 class TestVerdictFinds:
-    def test_nothing_when_uncommitted_records_are_redelivered(self) -> None:
+    def test_the_group_check_accepts_redelivered_uncommitted_records(self) -> None:
         history = _owner("a", 0, 1, 2, stored=1).add("a", Kind.REVOKED)
         found = _owner("b", 1, 2, 3, history=history).read()
         assert (found.violations, found.redelivered) == ([], 2)
         assert unread(found, {number: (0, number) for number in range(4)}) == []
 
-    def test_redelivered_committed_records(self) -> None:
+    def test_the_group_check_reports_redelivered_committed_records(self) -> None:
         history = _owner("a", 0, 1, 2, stored=3).add("a", Kind.REVOKED)
         assert "3 was committed" in _owner("b", 2, 3, history=history).read().violations[0]
 
-    def test_skipped_records(self) -> None:
+    def test_the_group_check_reports_skipped_records(self) -> None:
         history = _owner("a", 0, 1).add("a", Kind.REVOKED)
         found = _owner("b", 3, history=history).read()
         assert "only 2 was reached" in found.violations[0]
         assert len(unread(found, {number: (0, number) for number in range(4)})) == 1
 
-    def test_a_gap_and_a_repetition_within_one_ownership(self) -> None:
+    def test_the_group_check_reports_gaps_and_repeats_while_one_member_owns_a_partition(self) -> None:
         assert "instead of 1" in _owner("a", 0, 2).read().violations[0]
         assert "instead of 1" in _owner("a", 0, 0).read().violations[0]
 
-    def test_two_concurrent_owners(self) -> None:
+    def test_the_group_check_reports_two_concurrent_owners_of_a_partition(self) -> None:
         assert "one-owner-per-partition" in _owner("b", 1, history=_owner("a", 0)).read().violations[0]
 
-    def test_nothing_when_the_previous_owner_was_killed_or_evicted(self) -> None:
+    def test_the_group_check_accepts_a_new_owner_if_the_previous_one_was_killed_or_evicted(self) -> None:
         assert _owner("b", 0, history=_owner("a", 0).kill("a")).read().violations == []
         assert _owner("b", 0, history=_owner("a", 0).add("a", Kind.LOST)).read().violations == []
 
-    def test_a_record_delivered_to_a_non_owner(self) -> None:
+    def test_the_group_check_reports_a_record_delivered_to_a_member_that_does_not_own_it(self) -> None:
         found = _owner("a", 0).add("a", Kind.REVOKED).add("a", Kind.RECORD, 1).read()
         assert "nobody's" in found.violations[0]
 
@@ -106,13 +106,13 @@ class TestVerifier:
         assert "committed-offset-went-back" not in self._run_verifier(self._committed(), 3)
         assert "committed-offset-went-back" in self._run_verifier(self._committed(), 2)
 
-    def test_a_successful_commit_implies_ownership(self) -> None:
+    def test_a_successful_commit_proves_that_the_member_still_owned_the_partition(self) -> None:
         history = _owner("b", 1, history=_owner("a", 0)).add("a", Kind.COMMITTING, 1)
         history.add("b", Kind.COMMITTING, 2).add("b", Kind.COMMITTED, 2)
         assert "two-owners" not in self._run_verifier(history, 2)
         assert "two-owners" in self._run_verifier(history.add("a", Kind.COMMITTED, 1), 2)
 
-    def test_a_commit_after_eviction_does_not_imply_ownership(self) -> None:
+    def test_a_commit_after_eviction_does_not_prove_that_the_member_owned_the_partition(self) -> None:
         history = _owner("b", 1, history=_owner("a", 0)).add("a", Kind.COMMITTING, 1).add("a", Kind.LOST)
         history.add("b", Kind.COMMITTING, 2).add("b", Kind.COMMITTED, 2)
         assert "two-owners" not in self._run_verifier(history.add("a", Kind.COMMITTED, 1), 2)

@@ -55,7 +55,7 @@ def _rest(history: History) -> None:
 
 
 class TestAgreement:
-    def test_every_line_is_as_in_the_golden_file(self) -> None:
+    def test_the_python_history_writer_matches_the_golden_file(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             path = Path(directory) / "every-op.jsonl"
             write(path)

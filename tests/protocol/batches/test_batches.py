@@ -55,7 +55,7 @@ def outcomes(shared_cluster: Cluster) -> dict[str, list[Outcome]]:
 
 @pytest.mark.full
 @pytest.mark.kafka_home
-def test_the_table_matches_kafka() -> None:
+def test_the_table_of_expected_batch_outcomes_matches_a_real_kafka() -> None:
     with KafkaNodes(kafka_home(), jvm=QUICK_JVM) as cluster:
         rows = [outcome.row() for found in observe_all(cluster).values() for outcome in found]
     lines = ["\t".join(fields) for fields in [rows[0].keys(), *map(dict.values, rows)]]
@@ -65,7 +65,9 @@ def test_the_table_matches_kafka() -> None:
 
 
 @pytest.mark.parametrize("topic", TOPICS)
-def test_responses_and_stored_batches(outcomes: dict[str, list[Outcome]], topic: str) -> None:
+def test_every_generated_batch_gets_kafkas_response_and_is_stored_as_kafka_stores_it(
+    outcomes: dict[str, list[Outcome]], topic: str
+) -> None:
     table = {row["case"]: row for row in csv.DictReader(TABLE.read_text().splitlines(), delimiter="\t")}
     wrong = []
     for outcome in outcomes[topic]:
@@ -75,13 +77,15 @@ def test_responses_and_stored_batches(outcomes: dict[str, list[Outcome]], topic:
     assert not wrong, f"{len(wrong)} cases differ:\n" + "\n".join(wrong)
 
 
-def test_usual_framings_are_not_recompressed(outcomes: dict[str, list[Outcome]]) -> None:
+def test_batches_with_common_compression_framings_are_not_recompressed(outcomes: dict[str, list[Outcome]]) -> None:
     for outcome in outcomes["plain"]:
         if outcome.error == 0 and not any(name in outcome.case.name for name in (*REWRITTEN, "stream", "skippable")):
             assert outcome.stored[61:] == outcome.case.batch.records, outcome.case.name
 
 
-def test_lookup_by_time_finds_the_record(shared_cluster: Cluster, outcomes: dict[str, list[Outcome]]) -> None:
+def test_a_timestamp_lookup_finds_the_record_in_every_kind_of_batch(
+    shared_cluster: Cluster, outcomes: dict[str, list[Outcome]]
+) -> None:
     plain, admin = outcomes["plain"], topics.admin(shared_cluster.bootstrap)
     stored = [TopicPartition("plain", n) for n, o in enumerate(plain) if o.error == 0 and o.case.times == TIMES]
     for spec in OffsetSpec.for_timestamp(TIMES[0] + 1), OffsetSpec.max_timestamp():

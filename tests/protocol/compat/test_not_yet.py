@@ -45,7 +45,7 @@ def _parameter(row: NotYet) -> object:
 
 
 @pytest.mark.parametrize("row", [_parameter(row) for row in NOT_YET])
-def test_is_rejected_clearly(world: World, row: NotYet) -> None:
+def test_an_unsupported_kafka_feature_fails_quickly_with_a_clear_error(world: World, row: NotYet) -> None:
     line = (*row.arguments, "--bootstrap-server", world.bootstrap)
     done = world.jvm.tool(f"kafka-{row.tool}", *line, limit_s=_LIMIT_S + 10)
     if world.is_kafka:

@@ -75,7 +75,7 @@ def produce(cluster: OttlaProcesses) -> int:
     pytest.param(1, 3, {}, id="broker"),
     pytest.param(1, 101, {}, id="controller"),
 ])
-def test_min_isr_from_a_file_is_enforced_until_an_operator_lowers_it(
+def test_min_insync_replicas_from_a_config_file_is_enforced_until_an_operator_lowers_it(
     start_cluster: Start, controllers: int, node: int, initial: dict[str, str]
 ) -> None:
     cluster = start_with_topic(start_cluster, controllers, initial)
@@ -100,7 +100,7 @@ def test_min_isr_from_a_file_is_enforced_until_an_operator_lowers_it(
     (1, {101: "true", 3: "false"}, "false"),
     (1, {1: "true", 2: "true", 3: "true"}, "false"),
 ])
-def test_unclean_elections_happen_as_described(
+def test_unclean_elections_follow_the_value_that_describe_configs_returns(
     start_cluster: Start, controllers: int, values: dict[int, str], enforced: str
 ) -> None:
     cluster = start_with_topic(start_cluster, controllers, {})
@@ -117,7 +117,9 @@ def test_unclean_elections_happen_as_described(
 
 @pytest.mark.parametrize("controllers", [0, 1])
 @pytest.mark.parametrize("source", ["file", "dynamic"])
-def test_the_safest_default_of_any_broker_applies(start_cluster: Start, controllers: int, source: str) -> None:
+def test_if_brokers_have_different_defaults_the_safest_one_applies(
+    start_cluster: Start, controllers: int, source: str
+) -> None:
     cluster = start_with_topic(start_cluster, controllers, {key: risky for key, (_, risky, _) in DEFAULTS.items()})
     until("a record without a key is refused", LIMIT_S, lambda: produce(cluster) == Code.INVALID_RECORD)
     if source == "file":
@@ -132,7 +134,7 @@ def test_the_safest_default_of_any_broker_applies(start_cluster: Start, controll
     assert produce(cluster) == Code.NONE
 
 
-def test_a_value_for_one_broker_is_refused_if_it_would_be_overruled(start_cluster: Start) -> None:
+def test_a_per_broker_config_is_refused_if_a_safer_value_would_overrule_it(start_cluster: Start) -> None:
     cluster = start_with_topic(start_cluster, 0, {key: safer for key, (_, _, safer) in DEFAULTS.items()})
     one, everyone = (configs.BROKER, "1"), (configs.BROKER, "")
     with connect(cluster, 1) as client:
@@ -145,7 +147,7 @@ def test_a_value_for_one_broker_is_refused_if_it_would_be_overruled(start_cluste
             assert client.alter_incrementally([(one, change)]) == [Code.NONE], key
 
 
-def test_other_changes_without_effect_are_refused(start_cluster: Start) -> None:
+def test_config_changes_that_would_have_no_effect_are_refused(start_cluster: Start) -> None:
     with connect(start_cluster(brokers=1), 1) as client:
         for broker, key, value, expected in [
             ("1", UNCLEAN, "true", Code.INVALID_REQUEST),
@@ -158,7 +160,7 @@ def test_other_changes_without_effect_are_refused(start_cluster: Start) -> None:
             assert client.alter_incrementally([change]) == [expected], change
 
 
-def test_appending_to_the_default_policy_does_not_turn_deletion_on(start_cluster: Start) -> None:
+def test_appending_to_the_default_cleanup_policy_does_not_turn_deletion_on(start_cluster: Start) -> None:
     key, everyone = "log.cleanup.policy", (configs.BROKER, "")
     with connect(start_cluster({key: "compact"}, brokers=1), 1) as client:
         assert client.alter_incrementally([(everyone, [(key, configs.APPEND, "compact")])]) == [Code.NONE]
@@ -166,7 +168,9 @@ def test_appending_to_the_default_policy_does_not_turn_deletion_on(start_cluster
 
 
 @pytest.mark.parametrize(("controllers", "node"), [(0, 3), (1, 101)])
-def test_one_node_turns_topic_deletion_off(start_cluster: Start, controllers: int, node: int) -> None:
+def test_delete_topic_enable_false_on_one_node_applies_to_the_whole_cluster(
+    start_cluster: Start, controllers: int, node: int
+) -> None:
     cluster, key = start_with_topic(start_cluster, controllers, {}), "delete.topic.enable"
     roll(cluster, [node], {key: "false"})
     with connect(cluster, 1) as client:

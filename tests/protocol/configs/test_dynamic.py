@@ -92,7 +92,7 @@ def test_every_dynamic_key_is_accepted_and_described(requests: ConfigRequests) -
         assert requests.alter_incrementally([(resource, changes)]) == [0]
 
 
-def test_only_a_change_without_effect_gets_a_warning(node: OttlaProcesses, requests: ConfigRequests) -> None:
+def test_only_a_config_change_without_effect_logs_a_warning(node: OttlaProcesses, requests: ConfigRequests) -> None:
     def warnings() -> str:
         return "".join(line for line in node.log(1).splitlines() if "without effect" in line)
 
@@ -103,13 +103,15 @@ def test_only_a_change_without_effect_gets_a_warning(node: OttlaProcesses, reque
     assert 'key="log.retention.ms"' not in warnings() and "hunter2" not in node.log(1)
 
 
-def test_listeners_cannot_change(requests: ConfigRequests) -> None:
+def test_listeners_cannot_be_changed_dynamically(requests: ConfigRequests) -> None:
     for op in (SET, SUBTRACT):
         assert _alter(requests, _ONE, "listeners", "PLAINTEXT://:9092", op) == _INVALID_REQUEST
 
 
 @pytest.mark.parametrize("level", ["topic", "broker", "cluster"])
-def test_coordinators_follow_max_message_bytes(node: OttlaProcesses, requests: ConfigRequests, level: str) -> None:
+def test_coordinators_respect_the_max_message_bytes_of_their_topic(
+    node: OttlaProcesses, requests: ConfigRequests, level: str
+) -> None:
     client, group = Client(node.address(1)), Group(node.bootstrap, f"classic-{level}", "t")
     names = [f"{number}-".ljust(200, "x") for number in range(50)]
     assert not errors(Member(client, level, ["t"]).join())

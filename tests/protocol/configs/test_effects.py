@@ -69,7 +69,7 @@ def _is_compacted_up_to(bench: Bench, topic: str, offset: int) -> None:
 
 
 @pytest.mark.config("min.cleanable.dirty.ratio")
-def test_compaction_waits_for_enough_new_data(bench: Bench) -> None:
+def test_compaction_waits_for_min_cleanable_dirty_ratio(bench: Bench) -> None:
     topic = bench.topic({"min.cleanable.dirty.ratio": "0.7", **_COMPACT, **_SMALL})
     bench.fill(topic, [Record(key=b"a"), _update(b"a"), _update(b"a")])
     _is_compacted_up_to(bench, topic, 1)
@@ -87,7 +87,7 @@ def test_recent_records_are_not_compacted(bench: Bench) -> None:
 
 
 @pytest.mark.config("max.compaction.lag.ms")
-def test_overdue_records_are_compacted_in_the_active_segment(bench: Bench) -> None:
+def test_records_past_max_compaction_lag_are_compacted_even_in_the_active_segment(bench: Bench) -> None:
     for hours_ago, first_offset in ((0, 0), (2, 1)):
         topic = bench.topic({"max.compaction.lag.ms": str(_HOUR_MS), **_COMPACT})
         bench.fill(topic, [Record(timestamp_ms=now_ms() - hours_ago * _HOUR_MS, key=b"a")] * 2)
@@ -152,7 +152,7 @@ def test_segment_file_deletion_is_delayed(bench: Bench) -> None:
 
 
 @pytest.mark.config("flush.messages")
-def test_flush_messages_controls_flush_before_ack(bench: Bench) -> None:
+def test_flush_messages_decides_whether_a_write_is_synced_before_it_is_acknowledged(bench: Bench) -> None:
     topic = bench.topic({"flush.messages": "1"})
     before = bench.flushes(topic)
     for _ in range(10):
@@ -178,7 +178,7 @@ def test_records_are_flushed_after_flush_ms(bench: Bench) -> None:
 
 
 @pytest.mark.config("index.interval.bytes")
-def test_the_index_has_one_entry_per_interval(bench: Bench) -> None:
+def test_the_offset_index_has_one_entry_per_index_interval_bytes(bench: Bench) -> None:
     def filled(interval: int) -> str:
         topic = bench.topic({"index.interval.bytes": str(interval), "segment.ms": str(_HOUR_MS)})
         old = now_ms() - 2 * _HOUR_MS
@@ -345,7 +345,7 @@ def test_jitter_spreads_segment_roll_times(bench: Bench) -> None:
 
 
 @pytest.mark.config("unclean.leader.election.enable")
-def test_an_out_of_sync_replica_is_elected_only_if_enabled(bench: Bench) -> None:
+def test_an_out_of_sync_replica_is_elected_only_with_unclean_leader_election_enabled(bench: Bench) -> None:
     key = "unclean.leader.election.enable"
     first, second = bench.cluster.broker_ids[:2]
     least = {"min.insync.replicas": "1"}

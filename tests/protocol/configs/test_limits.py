@@ -73,7 +73,9 @@ def test_connections_per_address_are_limited(bench: Bench, requests: ConfigReque
 
 
 @pytest.mark.config("max.connections.per.ip.overrides")
-def test_an_override_sets_the_limit_for_one_address(bench: Bench, requests: ConfigRequests) -> None:
+def test_max_connections_per_ip_overrides_sets_the_limit_for_one_address(
+    bench: Bench, requests: ConfigRequests
+) -> None:
     _set(requests, bench, "max.connections.per.ip.overrides", "127.0.0.1:5,10.0.0.1:1")
     found = _admitted(bench)
     check(0 < found <= 4, f"{found} of {_MANY} new connections were accepted")

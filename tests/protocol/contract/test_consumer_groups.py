@@ -108,7 +108,7 @@ def group(request: pytest.FixtureRequest, node: AuthorizedNode) -> Group:
     return Group(node, request.node.name)
 
 
-def test_the_first_member_gets_everything_at_once(group: Group) -> None:
+def test_the_first_member_of_a_consumer_group_gets_all_partitions_when_it_joins(group: Group) -> None:
     member = group.member()
     assert (member.join()["HeartbeatIntervalMs"], member.epoch, member.partitions) == (5_000, 2, ALL)
     assert (member.beat()["Assignment"] is None) == group.node.is_kafka
@@ -120,12 +120,12 @@ def test_the_first_member_gets_everything_at_once(group: Group) -> None:
     assert (left["MemberEpoch"], left["HeartbeatIntervalMs"], group.describe()["GroupState"]) == (-1, 0, "Empty")
 
 
-def test_version_0_gets_a_member_id(group: Group) -> None:
+def test_consumer_group_heartbeat_v0_gets_a_member_id_from_the_broker(group: Group) -> None:
     request = JOIN | dict(GroupId=group.name, SubscribedTopicNames=[TOPIC])
     assert group.call("ConsumerGroupHeartbeat", 0, **request)["MemberId"]
 
 
-def test_a_new_target_waits_for_the_assignment_interval(group: Group) -> None:
+def test_a_new_target_assignment_waits_for_the_assignment_interval(group: Group) -> None:
     group.configure("consumer.assignment.interval.ms", "15000")
     _, second = group.stable(2)
     found = group.describe()
@@ -133,7 +133,7 @@ def test_a_new_target_waits_for_the_assignment_interval(group: Group) -> None:
     assert (found["GroupState"], found["GroupEpoch"], found["AssignmentEpoch"]) == ("Assigning", 3, 2)
 
 
-def test_a_partition_moves_after_its_revocation(group: Group) -> None:
+def test_a_partition_moves_to_its_new_owner_only_after_its_revocation(group: Group) -> None:
     (first,), second = group.stable(1), group.member()
     assert (second.acknowledge(), len(first.acknowledge()), first.epoch, second.acknowledge()) == ([], 5, 2, [])
     found = {m["MemberId"]: indexes(m["Assignment"]["TopicPartitions"]) for m in group.describe()["Members"]}
@@ -154,13 +154,13 @@ def test_a_fenced_member_rejoins_with_epoch_0(group: Group) -> None:
 
 
 @pytest.mark.parametrize("assignor", [None, "range"])
-def test_assignors(group: Group, assignor: str | None) -> None:
+def test_the_uniform_and_range_assignors_spread_partitions_evenly(group: Group, assignor: str | None) -> None:
     shares = sorted(member.partitions for member in group.stable(3, ServerAssignor=assignor))
     assert (sorted(map(len, shares)), group.describe()["AssignorName"]) == ([3, 3, 4], assignor or "uniform")
     assert assignor is None or shares == [ALL[:4], ALL[4:7], ALL[7:]]
 
 
-def test_an_older_epoch_commits_partitions_held_since(group: Group) -> None:
+def test_a_commit_with_an_older_member_epoch_succeeds_only_for_partitions_held_since_then(group: Group) -> None:
     first, second = group.stable(2)
     kept, lost = first.partitions, second.partitions
     assert not first.commit(TOPIC, kept, 2) | first.commit(TOPIC, lost, 3)
@@ -172,7 +172,7 @@ def test_an_older_epoch_commits_partitions_held_since(group: Group) -> None:
     assert [response["ErrorCode"] for response in fetched] == [0, 0, STALE, UNKNOWN_MEMBER]
 
 
-def test_transactional_offsets(group: Group) -> None:
+def test_txn_offset_commit_with_an_older_member_epoch_succeeds_only_for_owned_partitions(group: Group) -> None:
     first, second = group.stable(2)
     group.node.retry("InitProducerId", 4, requests.init_producer("txn"))
     found = group.call("InitProducerId", 4, **requests.init_producer("txn"))
@@ -186,7 +186,7 @@ def test_transactional_offsets(group: Group) -> None:
     until("the offset", 10, lambda: 9 in [row["CommittedOffset"] for row in group.fetch()["Topics"][0]["Partitions"]])
 
 
-def test_the_assignment_follows_its_topic(group: Group) -> None:
+def test_the_assignment_follows_the_creation_growth_and_deletion_of_a_topic(group: Group) -> None:
     (member,) = group.stable(1, topics=("later",))
     assert (member.epoch, member.partitions) == (2, [])
     group.node.ensure_topic("later")
@@ -198,7 +198,7 @@ def test_the_assignment_follows_its_topic(group: Group) -> None:
     until("the revocation", 10, lambda: member.acknowledge() == [])
 
 
-def test_a_pattern_matches_whole_names_and_new_topics(group: Group) -> None:
+def test_a_regex_subscription_matches_whole_names_and_new_topics(group: Group) -> None:
     member = group.member((), SubscribedTopicRegex=r"te|__consumer_off.*|\Qnew.\E\d")
     assert (member.acknowledge(), member.epoch) == (([], 1) if group.node.is_kafka else ([0], 2))
     until("the internal topic", 10, lambda: member.acknowledge() == [0])
@@ -220,7 +220,7 @@ def test_members_see_only_topics_that_they_may_describe(group: Group) -> None:
     until("the revocation", 10, lambda: member.acknowledge() == (ALL if group.node.is_kafka else []))
 
 
-def test_a_static_member_is_replaced_after_it_left(group: Group) -> None:
+def test_a_static_member_can_be_replaced_only_after_it_left(group: Group) -> None:
     (old,), new = group.stable(1, InstanceId="one"), group.member(InstanceId="one")
     assert errors(new.join()) == {UNRELEASED}
     old.beat(MemberEpoch=-2, InstanceId="one")
@@ -239,13 +239,15 @@ def test_a_static_member_is_replaced_after_it_left(group: Group) -> None:
     *((field, None, INVALID_REQUEST) for field in ("TopicPartitions", "SubscribedTopicNames")),
     *((field, "", INVALID_REQUEST) for field in ("GroupId", "MemberId", "InstanceId", "RackId")),
 ])
-def test_a_bad_heartbeat(group: Group, field: str, value: object, code: int) -> None:
+def test_an_invalid_consumer_group_heartbeat_is_rejected_and_creates_no_group(
+    group: Group, field: str, value: object, code: int
+) -> None:
     response = group.member().join(**{field: value})
     fields = ("ErrorCode", "MemberId", "MemberEpoch", "HeartbeatIntervalMs")
     assert ([response[name] for name in fields], group.listed()) == ([code, None, 0, 0], [])
 
 
-def test_a_live_classic_group_converts_both_ways(group: Group) -> None:
+def test_a_live_classic_group_converts_to_the_consumer_protocol_and_back(group: Group) -> None:
     joined, member = group.classic_stable(), group.member()
     assert errors(group.describe()) == {NOT_FOUND}
     assert (member.acknowledge(), member.epoch) == ([], 2)
@@ -261,13 +263,13 @@ def test_a_live_classic_group_converts_both_ways(group: Group) -> None:
     assert group.classic_join(joined["MemberId"])["Leader"] == joined["MemberId"]
 
 
-def test_a_group_with_assignor_data_does_not_convert(group: Group) -> None:
+def test_a_classic_group_with_custom_assignor_data_does_not_convert_to_the_consumer_protocol(group: Group) -> None:
     joined = group.classic_stable(b"state")
     assert errors(group.member().join()) == {NOT_FOUND}
     assert not errors(group.classic("Heartbeat", joined))
 
 
-def test_a_classic_successor_does_not_inherit_a_pattern(group: Group) -> None:
+def test_a_classic_member_that_replaces_a_static_member_does_not_inherit_its_regex(group: Group) -> None:
     """KAFKA-19720."""
     group.stable(1)
     group.stable(1, InstanceId="one", SubscribedTopicRegex="none")
@@ -275,7 +277,7 @@ def test_a_classic_successor_does_not_inherit_a_pattern(group: Group) -> None:
     assert [row["SubscribedTopicRegex"] for row in group.describe()["Members"]] == ["", ""]
 
 
-def test_a_downgrade_with_an_outdated_target_rebalances(group: Group) -> None:
+def test_a_downgrade_to_the_classic_protocol_rebalances_if_the_target_assignment_is_outdated(group: Group) -> None:
     """KAFKA-20273."""
     group.configure("consumer.assignment.interval.ms", "15000")
     group.stable(1, InstanceId="one")
@@ -284,7 +286,7 @@ def test_a_downgrade_with_an_outdated_target_rebalances(group: Group) -> None:
     assert group.listed() == [("classic", "consumer", "PreparingRebalance")]
 
 
-def test_deletion_and_reuse_need_an_empty_group(group: Group) -> None:
+def test_only_an_empty_consumer_group_can_be_deleted_or_change_its_type(group: Group) -> None:
     (member,) = group.stable(1)
     member.commit(TOPIC, ALL)
     offsets = dict(GroupId=group.name, Topics=[dict(Name=TOPIC, Partitions=[{}])])
@@ -301,7 +303,7 @@ def test_deletion_and_reuse_need_an_empty_group(group: Group) -> None:
     assert (group.listed(), group.configs()["consumer.assignment.interval.ms"]) == ([], ("0", 8))
 
 
-def test_share_members_read_the_same_partition(group: Group) -> None:
+def test_several_share_group_members_are_assigned_the_same_partition(group: Group) -> None:
     group.configure("share.assignment.interval.ms", "0")
     group.node.ensure_topic("one")
     epochs = dict.fromkeys("abc", 0)
@@ -321,7 +323,7 @@ def test_share_members_read_the_same_partition(group: Group) -> None:
     assert errors(group.call("OffsetCommit", 9, **requests.commit(group.name, TOPIC))) == {NOT_FOUND}
 
 
-def test_group_configs(node: AuthorizedNode, group: Group) -> None:
+def test_group_configs_are_described_validated_and_applied(node: AuthorizedNode, group: Group) -> None:
     configs = {name: found for name, found in group.configs().items() if not name.startswith("ottla.")}
     assert (len(configs), configs["share.auto.offset.reset"]) == (17 if node.is_kafka else 21, ("latest", 5))
     for invalid in (
@@ -336,7 +338,7 @@ def test_group_configs(node: AuthorizedNode, group: Group) -> None:
     assert group.name in str(group.call("ListConfigResources", 1, ResourceTypes=[GROUP_RESOURCE]))
 
 
-def test_a_partition_that_returns_during_its_revocation_has_one_owner(group: Group) -> None:
+def test_a_partition_reassigned_to_its_owner_during_its_revocation_has_one_owner(group: Group) -> None:
     """KAFKA-16147 lost track of its owner, and in KAFKA-19449 the member waited for itself."""
     (first,), second, third = group.stable(1), group.member(), group.member()
     second.join()
@@ -360,7 +362,7 @@ def test_a_repeated_heartbeat_gets_the_same_response(group: Group) -> None:
     assert sorted(first.partitions + second.partitions) == ALL
 
 
-def test_a_partition_is_revoked_only_after_it_was_reported(group: Group) -> None:
+def test_a_partition_is_revoked_only_after_its_member_reported_owning_it(group: Group) -> None:
     """A consumer that is still starting on its partitions repeats its old report, as after a timeout."""
     first, second = group.member(), group.member()
     assert first.acknowledge() == ALL
@@ -372,7 +374,7 @@ def test_a_partition_is_revoked_only_after_it_was_reported(group: Group) -> None
     assert (len(first.partitions), sorted(first.partitions + second.partitions)) == (5, ALL)
 
 
-def test_an_unreported_partition_of_a_deleted_topic_is_revoked(group: Group) -> None:
+def test_a_partition_of_a_deleted_topic_is_revoked_although_its_member_never_reported_it(group: Group) -> None:
     """A client cannot report a partition whose topic id it cannot resolve."""
     group.node.ensure_topic("brief")
     member = group.member(("brief",))
@@ -406,14 +408,14 @@ def test_static_members_that_return_with_another_assignor_are_reassigned(group: 
     assert ([member.partitions for member in members] == [ALL[:4], ALL[4:7], ALL[7:]]) != group.node.is_kafka
 
 
-def test_an_empty_group_has_no_outdated_target(group: Group) -> None:
+def test_an_empty_group_has_no_outdated_target_assignment(group: Group) -> None:
     """KAFKA-20442, which Kafka 4.3 has."""
     group.stable(1)[0].beat(MemberEpoch=-1)
     found = group.describe()
     assert (found["GroupEpoch"], found["AssignmentEpoch"]) == (3, 2 if group.node.is_kafka else 3)
 
 
-def test_a_classic_member_with_an_empty_assignment_converts(group: Group) -> None:
+def test_a_classic_member_with_an_empty_assignment_converts_to_the_consumer_protocol(group: Group) -> None:
     """KAFKA-17733."""
     group.classic("SyncGroup", group.classic_join(), Assignments=[])
     assert len(group.stable(1)[0].partitions) == 5
@@ -426,7 +428,7 @@ def test_a_static_classic_member_is_replaced_without_a_rebalance(group: Group) -
     assert [row["MemberId"] for row in group.describe()["Members"]] == [member.id]
 
 
-def test_a_classic_member_syncs_with_its_own_assignor_and_version(group: Group) -> None:
+def test_sync_group_in_a_consumer_group_uses_the_classic_members_own_assignor_and_version(group: Group) -> None:
     group.member().join()
     version_1 = b"\0\1" + subscription(TOPIC)[2:] + bytes(4)
     joined = group.classic_join(metadata=version_1)

@@ -15,7 +15,9 @@ from harness.waiting import until
 pytestmark = [pytest.mark.targets("kafka"), pytest.mark.full]
 
 
-def test_a_session_remembers_a_deleted_topic(request: pytest.FixtureRequest, target: str, binary: Path) -> None:
+def test_a_fetch_session_reports_errors_for_a_deleted_and_for_a_recreated_topic(
+    request: pytest.FixtureRequest, target: str, binary: Path
+) -> None:
     with running(AuthorizedNode(target, binary), request.session) as node:
         node.ensure_topic("t")
         call = node.admin.call

@@ -153,7 +153,7 @@ def test_a_rejoining_static_member_fences_its_old_member_id(group: Group) -> Non
     assert (synced["ErrorCode"], synced["Assignment"]) == (NONE, b"a")
 
 
-def test_before_version_9_a_rejoining_static_leader_gets_its_old_id_as_leader(group: Group) -> None:
+def test_before_join_group_v9_a_rejoining_static_leader_gets_its_old_member_id_as_leader(group: Group) -> None:
     joined = group.join(8, instance="one")
     group.sync(joined["MemberId"], joined["GenerationId"], instance="one")
     again = group.join(8, instance="one")
@@ -161,7 +161,7 @@ def test_before_version_9_a_rejoining_static_leader_gets_its_old_id_as_leader(gr
     assert (again["Leader"], again["Members"]) == (joined["MemberId"], [])
 
 
-def test_an_administrator_removes_a_static_member_by_its_instance(group: Group) -> None:
+def test_an_administrator_removes_a_static_member_by_its_group_instance_id(group: Group) -> None:
     joined = group.join(instance="one")
     group.sync(joined["MemberId"], joined["GenerationId"], instance="one")
     left = group.leave({"MemberId": "", "GroupInstanceId": "one"})["Members"][0]
@@ -227,7 +227,7 @@ def test_an_unknown_group_has_no_offsets_and_is_dead(group: Group) -> None:
     assert group.listed() is None
 
 
-def test_a_null_topic_list_fetches_all_offsets(group: Group) -> None:
+def test_offset_fetch_with_a_null_topic_list_returns_all_offsets(group: Group) -> None:
     group.commit()
     group.commit(partition=1)
     for version in range(2, 8):

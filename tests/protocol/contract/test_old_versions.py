@@ -45,7 +45,7 @@ def call(node: AuthorizedNode, request: Any) -> Any:
 
 
 @pytest.mark.targets("kafka")
-def test_only_these_apis_start_earlier_than_in_kafka(node: AuthorizedNode) -> None:
+def test_only_the_listed_apis_have_a_lower_minimum_version_than_in_kafka(node: AuthorizedNode) -> None:
     first = {api: versions.start for api, versions in node.admin.served().items()}
     assert {api: first[api] for api in FIRST_IN_KAFKA} == (
         FIRST_IN_KAFKA if node.is_kafka else dict.fromkeys(FIRST_IN_KAFKA, 0)
@@ -54,7 +54,7 @@ def test_only_these_apis_start_earlier_than_in_kafka(node: AuthorizedNode) -> No
 
 
 @pytest.mark.parametrize("version", [0, 1])
-def test_create_and_delete_topics(node: AuthorizedNode, version: int) -> None:
+def test_old_versions_of_create_topics_and_delete_topics_work(node: AuthorizedNode, version: int) -> None:
     def create(*validate_only: bool) -> tuple[Any, ...]:
         topics = [("old", 2, 1, [], [("retention.ms", "5000")])]
         return call(node, admin.CreateTopicsRequest[version](topics, 20_000, *validate_only)).topic_errors[0]
@@ -70,7 +70,7 @@ def test_create_and_delete_topics(node: AuthorizedNode, version: int) -> None:
     assert delete() == [("old", 0)]
 
 
-def test_list_offsets(node: AuthorizedNode) -> None:
+def test_old_versions_of_list_offsets_work(node: AuthorizedNode) -> None:
     for asked, expected in [
         ((0, -1, 1), (0, 0, [3])), ((0, -2, 5), (0, 0, [0])), ((0, -1, 0), (0, 0, [])),
         ((0, 1000, 1), (0, _UNSUPPORTED_VERSION, [])), ((7, -1, 1), (7, _UNKNOWN_TOPIC, [])),
@@ -78,7 +78,7 @@ def test_list_offsets(node: AuthorizedNode) -> None:
         assert call(node, list_offsets.ListOffsetsRequest[0](-1, [("t", [asked])])).topics == [("t", [expected])]
 
 
-def test_commit_and_fetch_offsets(node: AuthorizedNode) -> None:
+def test_old_versions_of_offset_commit_and_offset_fetch_work(node: AuthorizedNode) -> None:
     node.admin.call("FindCoordinator", 1, Key="g")
     for request, expected in [
         (commit.OffsetCommitRequest[0]("g", [("t", [(0, 1, "v0")])]), (0, 1, "v0", 0)),
@@ -89,12 +89,14 @@ def test_commit_and_fetch_offsets(node: AuthorizedNode) -> None:
 
 
 @pytest.mark.parametrize(("version", "expected"), [(0, (0, 0, 3)), (1, (0, 0, 0, 3))])
-def test_offset_for_leader_epoch(node: AuthorizedNode, version: int, expected: tuple[int, ...]) -> None:
+def test_old_versions_of_offset_for_leader_epoch_work(
+    node: AuthorizedNode, version: int, expected: tuple[int, ...]
+) -> None:
     request = offset_for_leader_epoch.OffsetForLeaderEpochRequest[version]([("t", [(0, 0)])])
     assert call(node, request).topics == [("t", [expected])]
 
 
-def test_acls_are_literal(node: AuthorizedNode) -> None:
+def test_old_versions_of_the_acl_apis_use_literal_patterns(node: AuthorizedNode) -> None:
     grant, everything = ("User:bob", "*", _READ, _ALLOW), (_ANY, None, None, None, _ANY, _ANY)
     node.set_acls(requests.acl("bob", requests.Op.READ, requests.Kind.TOPIC, "p", prefixed=True))
     assert call(node, admin.CreateAclsRequest[0]([(_TOPIC, "t", *grant)])).creation_responses[0][0] == 0
@@ -103,7 +105,7 @@ def test_acls_are_literal(node: AuthorizedNode) -> None:
     assert (error, [row[2:] for row in deleted], node.count_acls()) == (0, [(_TOPIC, "t", *grant)], 1)
 
 
-def test_describe_configs_marks_defaults(node: AuthorizedNode) -> None:
+def test_old_versions_of_describe_configs_mark_default_values(node: AuthorizedNode) -> None:
     topic = dict(ResourceType=_TOPIC, ResourceName="t", Configs=[dict(Name="segment.ms", Value="9000000")])
     node.admin.succeed("IncrementalAlterConfigs", 1, Resources=[topic])
     (result,) = call(node, admin.DescribeConfigsRequest[0]([(_TOPIC, "t", ["retention.ms", "segment.ms"])])).resources
@@ -112,7 +114,7 @@ def test_describe_configs_marks_defaults(node: AuthorizedNode) -> None:
     ]
 
 
-def test_describe_log_dirs(node: AuthorizedNode) -> None:
+def test_old_versions_of_describe_log_dirs_work(node: AuthorizedNode) -> None:
     ((error, _, topics),) = call(node, admin.DescribeLogDirsRequest[0](None)).log_dirs
     ((index, size, lag, is_future),) = dict(topics)["t"]
     assert (error, index, size > 0, lag, is_future) == (0, 0, True, 0, False)

@@ -42,7 +42,7 @@ def stable(app: Application, *names: str) -> list[Member]:
     return members
 
 
-def test_the_first_assignment_waits_for_the_initial_delay(app: Application) -> None:
+def test_the_first_streams_assignment_waits_for_the_initial_rebalance_delay(app: Application) -> None:
     app.configure("initial.rebalance.delay.ms", 500)
     for name in ("first", "after-the-group-was-empty"):
         began, member = time.monotonic(), app.join(name)
@@ -55,7 +55,7 @@ def test_the_first_assignment_waits_for_the_initial_delay(app: Application) -> N
         assert app.describe()["GroupState"] == "Empty"
 
 
-def test_a_task_moves_only_after_its_revocation(app: Application) -> None:
+def test_a_streams_task_moves_only_after_its_revocation(app: Application) -> None:
     (first,), second = stable(app, "a"), app.join("b")
     epoch = first.epoch
     for member in (first, second, first, second):
@@ -66,7 +66,7 @@ def test_a_task_moves_only_after_its_revocation(app: Application) -> None:
     assert second.active == ALL - first.active
 
 
-def test_a_lost_assignment_is_sent_again(node: AuthorizedNode, app: Application) -> None:
+def test_an_assignment_whose_response_was_lost_is_sent_again(node: AuthorizedNode, app: Application) -> None:
     (member,) = stable(app, "a")
     member.active = set()
     member.beat()
@@ -90,7 +90,7 @@ def test_invalid_joins_create_no_group(app: Application) -> None:
     assert app.describe()["ErrorCode"] == GROUP_NOT_FOUND
 
 
-def test_topologies_are_checked_and_bounded(node: AuthorizedNode, app: Application) -> None:
+def test_streams_topologies_are_validated_and_limited_in_size(node: AuthorizedNode, app: Application) -> None:
     if node.is_kafka:
         pytest.skip("these limits are Ottla's")
     (valid,) = app.topology
@@ -117,7 +117,7 @@ def test_invalid_heartbeats_change_nothing(app: Application) -> None:
     assert app.describe() == before
 
 
-def test_only_an_empty_group_accepts_another_topology(node: AuthorizedNode, app: Application) -> None:
+def test_only_an_empty_streams_group_accepts_another_topology(node: AuthorizedNode, app: Application) -> None:
     (old,) = stable(app, "a")
     app.topology = [dict(SourceTopics=[app.create("other", 1)])]
     assert app.join("b").last["ErrorCode"] == INVALID_REQUEST
@@ -139,7 +139,7 @@ def test_a_static_member_keeps_its_tasks(node: AuthorizedNode, app: Application)
     assert app.join("c", InstanceId="i").active == ALL - other.active
 
 
-def test_tasks_follow_the_source_topics(app: Application) -> None:
+def test_streams_tasks_follow_the_partitions_of_the_source_topics(app: Application) -> None:
     late = f"{app.group}-late"
     app.topology = [dict(SourceTopics=[app.source, late], CopartitionGroups=[dict(SourceTopics=[0, 1])])]
     member = app.join("a")
@@ -177,14 +177,16 @@ def test_internal_topics_get_their_partition_counts_and_configs(app: Application
     assert described["1"]["StateChangelogTopics"] == [dict(log, Partitions=2)]
 
 
-def test_problems_with_internal_topics_are_statuses(app: Application) -> None:
+def test_problems_with_internal_topics_are_returned_as_heartbeat_statuses(app: Application) -> None:
     app.topology[0]["StateChangelogTopics"] = [app.internal("log", ReplicationFactor=3)]
     member = app.join("a")
     member.await_status(MISSING_INTERNAL, "replication factor")
     member.await_status(MISPARTITIONED, app.create("log", 3))
 
 
-def test_internal_topics_need_the_permissions_of_the_member(node: AuthorizedNode, app: Application) -> None:
+def test_creating_streams_internal_topics_needs_the_permissions_of_the_member(
+    node: AuthorizedNode, app: Application
+) -> None:
     log = app.internal("log")
     app.topology[0]["StateChangelogTopics"], app.client = [log], node.connect("alice")
     granted = [acl("alice", Op.READ, Kind.GROUP, app.group), acl("alice", Op.READ, Kind.TOPIC, app.source)]
@@ -201,7 +203,7 @@ def test_internal_topics_need_the_permissions_of_the_member(node: AuthorizedNode
     assert (app.describe()["ErrorCode"], app.describe()["Topology"]) == (DENIED[Kind.TOPIC], None)
 
 
-def test_standbys_cover_stateful_tasks_in_other_processes(app: Application) -> None:
+def test_each_stateful_task_gets_its_standby_tasks_in_other_processes(app: Application) -> None:
     """The source is its own changelog (apache/kafka#19438), and the config changes at run time (#20762)."""
     app.topology[0]["StateChangelogTopics"] = [app.internal("in")]
     app.topology.append(dict(SourceTopics=[app.create("stateless", 2)]))
@@ -217,7 +219,7 @@ def test_standbys_cover_stateful_tasks_in_other_processes(app: Application) -> N
     assert (len(first.active | sibling.active), first.standby, sibling.standby) == (6, set(), set())
 
 
-def test_endpoints_are_sent_when_they_change(app: Application) -> None:
+def test_interactive_query_endpoints_are_sent_only_when_they_change(app: Application) -> None:
     """They are not repeated in every response (apache/kafka#19588)."""
     app.configure("initial.rebalance.delay.ms", 100)  # Kafka fails this join without a delay.
     members = first, second = [app.join(name, UserEndpoint=dict(Host=name, Port=65535)) for name in "ab"]
@@ -234,7 +236,7 @@ def test_endpoints_are_sent_when_they_change(app: Application) -> None:
     assert len(tasks(row["ActivePartitions"], "Topic")) == 4
 
 
-def test_a_shutdown_request_lasts_until_the_group_is_empty(app: Application) -> None:
+def test_a_streams_shutdown_request_lasts_until_the_group_is_empty(app: Application) -> None:
     first, second = stable(app, "a", "b")
     first.send(MemberEpoch=-1, ShutdownApplication=True)
     second.await_status(SHUTDOWN)
@@ -242,7 +244,9 @@ def test_a_shutdown_request_lasts_until_the_group_is_empty(app: Application) -> 
     assert SHUTDOWN not in app.join("c").statuses
 
 
-def test_an_older_epoch_commits_only_the_tasks_kept_since(node: AuthorizedNode, app: Application) -> None:
+def test_a_commit_with_an_older_member_epoch_succeeds_only_for_tasks_held_since_then(
+    node: AuthorizedNode, app: Application
+) -> None:
     (first,), second = stable(app, "a"), app.join("b")
     old, call = first.epoch, app.client.call
     app.settle(first, second)
@@ -277,7 +281,7 @@ def test_offsets_by_topic_id_survive_the_conversion_of_a_classic_group(app: Appl
     assert listed in call("ListGroups", 5, TypesFilter=["streams"])["Groups"]
 
 
-def test_the_cli_shows_the_owner_of_each_input(node: AuthorizedNode, app: Application) -> None:
+def test_the_cli_shows_which_streams_member_owns_each_input_partition(node: AuthorizedNode, app: Application) -> None:
     app.topology[0]["SourceTopics"].append(small := app.create("small", 1))
     stable(app, "a")
     (group,) = node.admin_cli().json("group describe", app.group)
@@ -337,7 +341,7 @@ def test_every_task_gets_its_standbys_when_processes_differ_in_size(app: Applica
         assert sorted(held) == sorted(ALL)
 
 
-def test_a_task_is_revoked_only_after_it_was_reported(node: AuthorizedNode, app: Application) -> None:
+def test_a_task_is_revoked_only_after_its_member_reported_owning_it(node: AuthorizedNode, app: Application) -> None:
     first = app.join("a")
     until("tasks", 10, lambda: first.send() and first.active == ALL)
     second = app.join("b")
@@ -347,7 +351,9 @@ def test_a_task_is_revoked_only_after_it_was_reported(node: AuthorizedNode, app:
     app.settle(first, second)
 
 
-def test_a_static_successor_gets_an_epoch_although_it_loses_tasks(node: AuthorizedNode, app: Application) -> None:
+def test_a_replacement_static_member_gets_a_member_epoch_although_it_loses_tasks(
+    node: AuthorizedNode, app: Application
+) -> None:
     if node.is_kafka:
         pytest.skip("Kafka 4.3 rejects instance ids")
     app.settle(static := app.join("a", InstanceId="i"))

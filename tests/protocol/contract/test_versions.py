@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.targets("kafka"), pytest.mark.full]
 UNSUPPORTED_VERSION, EARLIEST_PENDING_UPLOAD = 35, -6
 
 
-def test_a_new_cluster_has_the_newest_levels(request: pytest.FixtureRequest, target: str, binary: Path) -> None:
+def test_a_new_cluster_has_the_newest_feature_levels(request: pytest.FixtureRequest, target: str, binary: Path) -> None:
     with running(AuthorizedNode(target, binary), request.session) as node:
         node.ensure_topic("t")
         response = node.admin.succeed("ApiVersions", 4, ClientSoftwareName="a", ClientSoftwareVersion="1")

@@ -24,7 +24,7 @@ def kafka() -> Iterator[KafkaNodes]:
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("count", [10_000, pytest.param(100_000, marks=pytest.mark.long)])
-def test_every_difference_is_listed(kafka: KafkaNodes, binary: Path, count: int) -> None:
+def test_every_difference_from_kafkas_responses_is_documented(kafka: KafkaNodes, binary: Path, count: int) -> None:
     with beside(kafka, binary) as systems:
         reports = list(islice(search(systems, count), 20))
     assert not reports, "\n\n".join(reports)
@@ -36,7 +36,7 @@ def test_every_difference_is_listed(kafka: KafkaNodes, binary: Path, count: int)
 
 
 @pytest.mark.timeout(600)
-def test_features_agree_when_they_meet_across_a_restart(binary: Path) -> None:
+def test_request_sequences_that_combine_features_get_kafkas_responses_across_a_restart(binary: Path) -> None:
     with start_kafka() as kafka, beside(kafka, binary) as systems:
         for seed in range(4):
             differences, history = run(systems, stories.story, seed, pause_s=0.05)
@@ -49,6 +49,8 @@ def test_features_agree_when_they_meet_across_a_restart(binary: Path) -> None:
     (shares.deliveries, {"group.share.delivery.count.limit": "2"}, "Share"),
     (transactions.transactions, {"transaction.max.timeout.ms": "2000000000"}, "InitProducerId"),
 ])
-def test_a_planted_difference_is_found(kafka: KafkaNodes, binary: Path, kind: Kind, planted: dict, api: str) -> None:
+def test_the_comparison_with_kafka_detects_an_injected_difference(
+    kafka: KafkaNodes, binary: Path, kind: Kind, planted: dict, api: str
+) -> None:
     with beside(kafka, binary, planted) as systems:
         assert api in next(search(systems, 3000, kinds=(kind,)), "").partition(" ")[0]

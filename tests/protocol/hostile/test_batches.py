@@ -18,7 +18,7 @@ _MIB = 1 << 20
 _BOMB_LIMIT_MIB = 700
 
 
-def test_bad_batches(world: World) -> None:
+def test_each_kind_of_invalid_batch_gets_its_error_code_and_appends_nothing(world: World) -> None:
     """Each kind of invalid batch gets its error code and appends nothing. A valid batch then succeeds (guarantee `malformed-input-rejected`)."""
     leader = world.leader(0)
     good = valid_batch()
@@ -56,7 +56,7 @@ def test_bad_batches(world: World) -> None:
 
 
 @pytest.mark.full
-def test_decompression_bombs(world: World) -> None:
+def test_decompression_bombs_are_rejected_with_bounded_memory(world: World) -> None:
     """Batches that exceed the decompression limit are rejected with bounded memory use (guarantee `bounded-resources`)."""
     topic = "opened"
     world.create_topic(topic, 1)
@@ -132,7 +132,7 @@ def test_later_batches_cannot_overtake_a_rejected_first_batch(world: World) -> N
 
 
 @pytest.mark.full
-def test_many_producers(world: World) -> None:
+def test_the_state_of_thousands_of_producer_ids_uses_little_memory(world: World) -> None:
     """Thousands of producer ids are accepted, and their state uses little memory (guarantee `bounded-resources`)."""
     leader = world.leader(2)
     node = next(n for n in world.cluster.broker_ids if world.cluster.address(n) == leader)

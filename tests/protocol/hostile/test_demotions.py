@@ -19,7 +19,7 @@ def _client(cluster: OttlaProcesses, node: int) -> Client:
     return Client(cluster.address(node), limit_s=120)
 
 
-def test_timestamps_cannot_start_a_segment_for_each_batch(cluster: OttlaProcesses) -> None:
+def test_crafted_timestamps_cannot_roll_a_segment_for_each_batch(cluster: OttlaProcesses) -> None:
     topics.create(cluster.bootstrap, "old", 1, {"retention.ms": "-1"})
     leader = topics.describe(topics.admin(cluster.bootstrap), "old")[0].leader
     batches = (
@@ -35,7 +35,7 @@ def test_timestamps_cannot_start_a_segment_for_each_batch(cluster: OttlaProcesse
 
 
 @pytest.mark.alone
-def test_a_flood_of_audit_lines_delays_no_ping(cluster: OttlaProcesses) -> None:
+def test_a_flood_of_audit_log_lines_does_not_delay_the_pings_between_nodes(cluster: OttlaProcesses) -> None:
     # A broker counts as slow after seven seconds.
     names, end = [str(number) for number in range(8000)], time.monotonic() + 12
     with _client(cluster, 1) as client:

@@ -30,7 +30,7 @@ def closes(address: tuple[str, int], sent: bytes, limit_s: float = 3.0) -> bool:
             return False
 
 
-def test_frame_lengths(world: World) -> None:
+def test_an_invalid_frame_length_closes_the_connection(world: World) -> None:
     """A frame length that is negative, too large or shorter than a header closes the connection (guarantee `malformed-input-rejected`)."""
     for length in (-1, -(2**31), (100 << 20) + 1, 2**31 - 1):
         expect(closes(world.cluster.address(1), struct.pack(">i", length)), f"a length of {length} does not close")
@@ -39,7 +39,7 @@ def test_frame_lengths(world: World) -> None:
         expect(closes(world.cluster.address(1), frame), f"a frame of {length} bytes does not close")
 
 
-def test_unknown_apis(world: World) -> None:
+def test_an_unsupported_api_or_version_closes_the_connection(world: World) -> None:
     """An unsupported API or version closes the connection, except that ApiVersions responds in v0 (guarantee `malformed-input-rejected`)."""
     for api, version in ((1000, 0), (-1, 0), (4, 0), (3, 99), (3, -1), (0, 2)):
         expect(not raw.exchange(world.cluster.address(1), api, version, b""), f"API {api} v{version} got a response")
@@ -47,7 +47,7 @@ def test_unknown_apis(world: World) -> None:
     expect(int.from_bytes(response[:2]) == Code.UNSUPPORTED_VERSION, f"ApiVersions v99: {response!r}")
 
 
-def test_boundary_values(world: World) -> None:
+def test_extreme_field_values_get_a_response_with_an_error_code(world: World) -> None:
     """Extreme offsets, timeouts, partition indexes and counts get a response with a suitable error code (guarantee `malformed-input-rejected`)."""
     leader, edges, batch = world.leader(0), (-(2**63), -1, _LARGEST - 1, _LARGEST), valid_batch().encode()
     for offset in edges:
@@ -84,7 +84,7 @@ def _call(world: World, api: str, version: int, **fields: Any) -> Message | None
         return None
 
 
-def test_a_hundred_thousand_partitions(world: World) -> None:
+def test_a_request_for_100000_unknown_partitions_gets_an_error_for_each(world: World) -> None:
     """A request for 100,000 unknown partitions gets a response with an error for each (guarantee `malformed-input-rejected`)."""
     indexes = range(1000, 101_000)
     wanted = [dict(Name=world.topic, Partitions=[dict(PartitionIndex=index, Timestamp=-1) for index in indexes])]
@@ -123,7 +123,7 @@ def test_slow_senders_do_not_block_other_requests(world: World) -> None:
 
 @pytest.mark.full
 @pytest.mark.alone
-def test_connection_flood(world: World) -> None:
+def test_a_connection_flood_does_not_affect_existing_connections(world: World) -> None:
     """Excess connections are closed or delayed, while existing connections and /healthz keep working (guarantee `bounded-resources`)."""
     node = world.cluster.nodes[1]
     with ExitStack() as stack, Client(world.leader(0), limit_s=5) as good:
@@ -197,7 +197,7 @@ def _files(world: World) -> set[str]:
     return {str(path) for path in world.cluster.directory.rglob("*")}
 
 
-def test_log_injection(world: World) -> None:
+def test_client_supplied_names_cannot_inject_lines_into_the_log(world: World) -> None:
     """Client-supplied names cannot inject lines or escape sequences into the log, or flood it (guarantee `malformed-input-rejected`)."""
     marker = "INJECTED"
     evil = f"x\n2026-01-01T00:00:00Z ERROR {marker}\r\x1b[31m\0" + "y" * 20_000

@@ -40,7 +40,7 @@ def cluster(start_cluster: Callable[..., OttlaProcesses], limits: dict[str, str]
 
 
 @pytest.mark.parametrize("attack_s", [30, pytest.param(600, marks=pytest.mark.long)])
-def test_all_attacks_concurrently(cluster: OttlaProcesses, attack_s: float) -> None:
+def test_concurrent_attacks_fail_no_request_of_a_well_behaved_client(cluster: OttlaProcesses, attack_s: float) -> None:
     """No request of the good client fails, and no node exits, panics or exceeds its memory bound."""
     attackers: list[tuple[str, subprocess.Popen[str]]] = []
     violations: list[str] = []
@@ -69,7 +69,9 @@ def test_all_attacks_concurrently(cluster: OttlaProcesses, attack_s: float) -> N
 
 
 @pytest.mark.long
-def test_attacks_one_by_one(cluster: OttlaProcesses, attack_s: float = 30) -> None:
+def test_attacks_run_one_by_one_are_measured_for_their_effect_on_latency(
+    cluster: OttlaProcesses, attack_s: float = 30
+) -> None:
     """Measures the latency impact of each attack separately, and of the baseline loads for comparison."""
     violations: list[str] = []
     phases = []

@@ -84,7 +84,7 @@ def _start(start_cluster: Start, partitions: int, settings: dict[str, str]) -> t
     return cluster, client
 
 
-def test_a_tenant_gets_its_share_once_even_across_a_restart(start_cluster: Start) -> None:
+def test_a_tenants_limit_on_coordinator_state_still_holds_after_a_restart(start_cluster: Start) -> None:
     cluster, greedy = _start(start_cluster, 1, {"ottla.state.bytes.max": str(2 << 20)})
     names = [f"{number:032000}" for number in range(64)]
     for kind in ("groups", "ids"):
@@ -103,7 +103,7 @@ def test_a_tenant_gets_its_share_once_even_across_a_restart(start_cluster: Start
 
 
 @pytest.mark.full
-def test_a_partition_with_many_producers_evicts_only_its_own(start_cluster: Start) -> None:
+def test_a_partition_with_too_many_producers_evicts_no_producer_of_another_partition(start_cluster: Start) -> None:
     _, client = _start(start_cluster, 2, {"ottla.state.bytes.max": str(1 << 20)})
     with client:
         client.produce_as(range(100), 2)
@@ -121,7 +121,7 @@ def test_an_idle_producer_expires_without_a_retention_check(start_cluster: Start
 
 
 @pytest.mark.full
-def test_listings_have_every_row_once(start_cluster: Start) -> None:
+def test_large_listings_of_groups_and_transactions_have_every_entry_once(start_cluster: Start) -> None:
     _, client = _start(start_cluster, 100, {})
     with client:
         for kind in ("groups", "ids"):
@@ -139,7 +139,7 @@ def alter_groups(admin: AdminClient, names: Iterable[str], operation: AlterConfi
 
 
 @pytest.mark.full
-def test_group_configs_are_bounded(start_cluster: Start) -> None:
+def test_the_memory_for_group_configs_is_limited(start_cluster: Start) -> None:
     admin = AdminClient({"bootstrap.servers": start_cluster(brokers=1).bootstrap})
     names = [f"{number:032000}" for number in range(1_001)]
     with pytest.raises(KafkaException, match="127.0.0.1 has used its share of group_config_bytes"):
@@ -151,7 +151,7 @@ def test_group_configs_are_bounded(start_cluster: Start) -> None:
 
 @pytest.mark.full
 @pytest.mark.alone
-def test_small_changes_of_a_large_image_fence_no_broker(cluster: OttlaProcesses) -> None:
+def test_many_small_changes_to_large_metadata_get_no_broker_fenced(cluster: OttlaProcesses) -> None:
     def change(number: int) -> None:
         alter_groups(AdminClient({"bootstrap.servers": cluster.bootstrap}), [f"new-{number}"], AlterConfigOpType.SET)
 

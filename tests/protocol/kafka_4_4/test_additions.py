@@ -52,7 +52,7 @@ def tool(shared_cluster: OttlaProcesses) -> Tool:
 
 
 @pytest.mark.kafka_4_4_home
-def test_the_cluster_is_at_release_4_4_and_takes_its_keys(shared_cluster: OttlaProcesses, tool: Tool) -> None:
+def test_the_cluster_reports_kafka_4_4_and_accepts_its_config_keys(shared_cluster: OttlaProcesses, tool: Tool) -> None:
     assert "unknown key" not in shared_cluster.log(1)
     assert re.search(r"metadata.version.*FinalizedVersionLevel: 4.4-IV2", tool("features", "describe"))
     tool("features", "upgrade --release-version 4.4")
@@ -108,7 +108,7 @@ def test_streams_counts_exactly_once_and_shows_its_topology(brokers: Brokers, to
         assert "(topic: counts)" in tool("streams-groups", "--describe --group counter --topology")
 
 
-def test_the_page_of_a_topology_is_limited(brokers: Brokers) -> None:
+def test_the_console_limits_the_size_of_a_streams_topology_page(brokers: Brokers) -> None:
     join = join_request("large", "m", [dict(SourceTopics=[Partition(brokers).topic])])
     with Client(brokers.addresses[brokers.coordinator("large", GROUP)]) as client:
         until("the member", LIMIT_S, lambda: not errors(client.call("StreamsGroupHeartbeat", 1, **join)))
@@ -132,7 +132,7 @@ def test_the_decompressed_size_of_a_record_is_limited(brokers: Brokers) -> None:
     assert recompressing.produce(batch_of([bytes(1100)]).encode())["ErrorCode"] == Code.INVALID_RECORD
 
 
-def test_an_acl_applies_to_a_range_of_addresses(request: pytest.FixtureRequest, binary: Path) -> None:
+def test_an_acl_applies_to_a_range_of_ip_addresses(request: pytest.FixtureRequest, binary: Path) -> None:
     with running(AuthorizedNode("processes", binary), request.session) as node:
         node.ensure_topic("t")
         allow, deny = acl("allow", Op.READ, Kind.TOPIC, "t"), acl("allow", Op.READ, Kind.TOPIC, "t", deny=True)
@@ -142,7 +142,9 @@ def test_an_acl_applies_to_a_range_of_addresses(request: pytest.FixtureRequest, 
             assert errors(response) == (set() if is_allowed else {DENIED[Kind.TOPIC]}), source
 
 
-def test_a_missing_dead_letter_topic_needs_create(request: pytest.FixtureRequest, binary: Path) -> None:
+def test_creating_a_missing_dead_letter_topic_needs_the_create_permission(
+    request: pytest.FixtureRequest, binary: Path
+) -> None:
     settings = {"errors.deadletterqueue.auto.create.topics.enable": "true"}
     with running(AuthorizedNode("processes", binary, settings), request.session) as node:
         topic_id, member = node.ensure_topic("t"), dict(GroupId="g", MemberId="m")

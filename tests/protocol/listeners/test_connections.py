@@ -17,7 +17,7 @@ StartCluster = Callable[..., OttlaProcesses]
 
 
 @pytest.mark.parametrize("limit", ["max.connections", "max.connection.creation.rate"])
-def test_client_limits_do_not_stop_replication(start_cluster: StartCluster, limit: str) -> None:
+def test_client_connection_limits_do_not_stop_replication(start_cluster: StartCluster, limit: str) -> None:
     cluster = start_cluster(only={1: {limit: "1"}})
     with ExitStack() as stack:
         client = stack.enter_context(Client(cluster.address(1)))
@@ -36,7 +36,7 @@ def test_client_limits_do_not_stop_replication(start_cluster: StartCluster, limi
         until("an acks=all write on the limited broker", 8, replicated)
 
 
-def test_the_shared_port_refuses_connections_until_the_broker_is_live(start_cluster: StartCluster) -> None:
+def test_the_inter_broker_port_refuses_connections_until_the_broker_is_live(start_cluster: StartCluster) -> None:
     cluster = start_cluster()
     topics.create(cluster.bootstrap, "t", 3)
     cluster.kill(1, 2, 3)

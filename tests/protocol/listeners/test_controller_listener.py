@@ -73,7 +73,9 @@ def test_tools_see_the_quorum_while_no_broker_runs(start_cluster: Callable[..., 
     assert "log.retention.ms=123456" in tool("configs", "{} --describe --entity-type brokers --entity-default")
 
 
-def test_a_client_needs_a_login_and_a_permission(request: pytest.FixtureRequest, binary: Path) -> None:
+def test_a_client_of_the_controller_listener_needs_a_login_and_a_permission(
+    request: pytest.FixtureRequest, binary: Path
+) -> None:
     with running(AuthorizedNode("processes", binary), request.session) as node:
         address = "127.0.0.1", node.address(1)[1] + 2
         until("a ready controller", 30, lambda: http.is_ready(node.http))
@@ -91,7 +93,7 @@ def test_a_client_needs_a_login_and_a_permission(request: pytest.FixtureRequest,
                 assert errors(client.call("DescribeCluster", 1, EndpointType=2)) == expected
 
 
-def test_one_certificate_cannot_take_all_connections(
+def test_clients_with_one_certificate_cannot_take_all_connections(
     start_cluster: Callable[..., OttlaProcesses], tmp_path: Path
 ) -> None:
     pki = Pki(tmp_path / "pki")
@@ -107,7 +109,9 @@ def test_one_certificate_cannot_take_all_connections(
         client.succeed("DescribeQuorum", 2, **QUORUM)
 
 
-def test_only_a_former_voter_can_be_unregistered(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_only_a_controller_that_is_no_longer_a_voter_can_be_unregistered(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster(brokers=1, controllers=3)
     broker = cluster.address(1)
     gone = next(node for node in (101, 102, 103) if node != cluster.active_controller())
@@ -128,7 +132,7 @@ def test_only_a_former_voter_can_be_unregistered(start_cluster: Callable[..., Ot
     assert any(f"unregister controller {gone}" in cluster.log(node) for node in cluster.nodes)
 
 
-def test_a_controller_without_a_leader_has_no_clients(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_a_controller_without_a_quorum_leader_serves_no_clients(start_cluster: Callable[..., OttlaProcesses]) -> None:
     """Its users and ACLs may be out of date."""
     cluster = start_cluster(brokers=1, controllers=3)
 
@@ -175,7 +179,7 @@ def test_a_controller_deletes_all_of_a_brokers_tls_configs_or_none(
 @pytest.mark.parametrize(("controllers", "only", "expected"), [
     (1, {101: "5"}, 5), (1, {101: "5", 2: "2"}, 2), (0, {1: "5", 3: "5"}, 1),
 ])
-def test_a_topic_gets_the_default_size_of_a_dedicated_controller(
+def test_every_broker_uses_the_num_partitions_of_a_dedicated_controller(
     start_cluster: Callable[..., OttlaProcesses], controllers: int, only: dict[int, str], expected: int
 ) -> None:
     sizes = {node: {"num.partitions": size} for node, size in only.items()}

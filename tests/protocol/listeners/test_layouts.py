@@ -97,7 +97,7 @@ def host_names(workspace: Path) -> None:
 
 
 @pytest.mark.parametrize("name", [n if n in QUICK else pytest.param(n, marks=pytest.mark.full) for n in LAYOUTS])
-def test_layout(host_names: None, server: Start, name: str) -> None:
+def test_each_common_listener_layout_starts_and_serves_clients(host_names: None, server: Start, name: str) -> None:
     addresses, brokers, nodes = LAYOUTS[name]
     for node in [server(f"node-{number}", settings + FAST) for number, settings in enumerate(nodes)]:
         node.ready()
@@ -105,21 +105,21 @@ def test_layout(host_names: None, server: Start, name: str) -> None:
         round_trip(address, brokers)
 
 
-def test_localhost_refuses_none_of_its_addresses(host_names: None, server: Start) -> None:
+def test_a_listener_on_localhost_accepts_both_ipv4_and_ipv6(host_names: None, server: Start) -> None:
     _require_ipv6()
     server("node", LAYOUTS["migrated-from-zookeeper"][2][0]).ready()
     for address in ("::1", "127.0.0.1"):
         socket.create_connection((address, 9092)).close()
 
 
-def test_a_taken_http_port_is_fatal_only_if_configured(server: Start) -> None:
+def test_an_http_port_in_use_stops_the_node_only_if_it_was_configured_explicitly(server: Start) -> None:
     with socket.create_server(("127.0.0.1", 8080)):
         assert "http.listener" in server("node", "http.listener=0.0.0.0:8080").refusal(code=1)
         assert "running without metrics" in server("node", "").ready().log
 
 
 @pytest.mark.full
-def test_the_ipv4_wildcard_accepts_ipv6(server: Start) -> None:
+def test_a_listener_on_the_ipv4_wildcard_address_also_accepts_ipv6(server: Start) -> None:
     _require_ipv6()
     server("node", "listeners=PLAINTEXT://0.0.0.0:9092 advertised.listeners=PLAINTEXT://[::1]:9092" + FAST).ready()
     round_trip("[::1]:9092")

@@ -51,7 +51,9 @@ def assert_refused_without_changes(server: Start, data: Path, settings: str) -> 
     assert files() == before
 
 
-def test_three_bootstrap_controllers_form_one_cluster_and_two_restart_it(server: Start, settings: Settings) -> None:
+def test_three_bootstrap_controllers_form_one_cluster_and_two_suffice_to_restart_it(
+    server: Start, settings: Settings
+) -> None:
     nodes = [server(f"n{n}", settings.combined(n, [1, 2, 3])) for n in (1, 2, 3)]
     nodes.append(server("n4", settings.broker(4, [3])))
     for node in nodes:
@@ -66,7 +68,9 @@ def test_three_bootstrap_controllers_form_one_cluster_and_two_restart_it(server:
         node.ready()
 
 
-def test_copies_of_a_single_controller_file_form_no_second_cluster(server: Start, settings: Settings) -> None:
+def test_nodes_with_copies_of_a_single_controllers_config_form_no_second_cluster(
+    server: Start, settings: Settings
+) -> None:
     server("first", settings.combined(1, [1])).ready()
     for copy, message in (
         (settings.combined(2, [2]), f"controller.quorum.voters=2@{settings.controller(2)}"),
@@ -78,7 +82,7 @@ def test_copies_of_a_single_controller_file_form_no_second_cluster(server: Start
         assert not node.data.exists()
 
 
-def test_controllers_with_different_lists_wait_and_stop_on_sigterm(server: Start, settings: Settings) -> None:
+def test_controllers_with_different_bootstrap_lists_wait_and_stop_on_sigterm(server: Start, settings: Settings) -> None:
     nodes = [server(f"n{n}", settings.combined(n, [n, n % 3 + 1])) for n in (1, 2, 3)]
     for node in nodes:
         node.wait_for("bootstrap.servers differs")
@@ -87,7 +91,7 @@ def test_controllers_with_different_lists_wait_and_stop_on_sigterm(server: Start
         assert not node.data.exists()
 
 
-def test_a_single_node_restarts_until_its_cluster_has_grown(server: Start, settings: Settings) -> None:
+def test_a_single_node_config_is_refused_once_a_second_broker_has_joined(server: Start, settings: Settings) -> None:
     for _ in range(2):
         first = server("n1", settings.single(1)).ready()
         round_trip(settings.client(1))
@@ -126,7 +130,7 @@ def test_a_new_controller_names_the_voter_that_never_started(server: Start, sett
         node.wait_for(f'start the absent ones.* absent="voter 3: no controller responds at {settings.controller(3)}"')
 
 
-def test_without_zookeeper_broker_1_runs_alone_and_broker_2_stops(server: Start, settings: Settings) -> None:
+def test_if_zookeeper_is_unreachable_broker_1_runs_alone_and_broker_2_stops(server: Start, settings: Settings) -> None:
     def start(node: int) -> Server:
         shared = f"zookeeper.connect={settings.controller(4)} offsets.topic.replication.factor=1"
         return server(f"node-{node}", f"{settings.single(node).replace('node.id', 'broker.id')} {shared}")

@@ -45,14 +45,14 @@ def errors_after(cluster: OttlaProcesses, names: list[str], change: Callable[[],
         return {name: requests.only_partition(client.receive(10))["ErrorCode"] for name, client in connections.items()}
 
 
-def test_a_deleted_topic_is_unknown(pair: OttlaProcesses) -> None:
+def test_requests_waiting_on_a_deleted_topic_get_an_unknown_topic_error(pair: OttlaProcesses) -> None:
     pair.pause(2)
     errors = errors_after(pair, list(REQUESTS), lambda: raw.change_topic(pair.address(1), "t", 10))
     pair.resume(2)
     assert errors == dict.fromkeys(REQUESTS, Code.UNKNOWN_TOPIC_OR_PARTITION)
 
 
-def test_a_reassigned_partition_has_another_leader(pair: OttlaProcesses) -> None:
+def test_requests_waiting_on_a_reassigned_partition_get_not_leader_or_follower(pair: OttlaProcesses) -> None:
     move = dict(TimeoutMs=WAIT_MS, Topics=[dict(Name="t", Partitions=[dict(Replicas=[2])])])
     errors = errors_after(pair, ["Fetch"], lambda: raw.call(pair.address(1), "AlterPartitionReassignments", 0, **move))
     assert errors == {"Fetch": Code.NOT_LEADER_OR_FOLLOWER}

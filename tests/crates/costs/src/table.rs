@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_beyond_the_tolerance_are_reported() {
+    fn cost_changes_beyond_the_tolerance_are_reported() {
         let before = Table::parse("a\t100\nb\t1000\nc\t1000\n").unwrap();
         let now = Table::parse("b\t1080\nc\t919\nd\t1\n").unwrap();
         assert_eq!(

@@ -417,7 +417,7 @@ fn is_braced(token: &TokenTree) -> bool {
 }
 
 #[test]
-fn an_addition_passes_only_if_it_is_gated() {
+fn a_format_addition_must_be_optional_or_need_a_new_feature_level() {
     let facts = |members: &str, arms: &str| {
         let source = format!(
             "#[derive(Deserialize)] pub enum Command {{ Old {{ a: Map<K, V>, {members} }}, New }}

@@ -16,19 +16,19 @@ fn assert_invariants(bounds: Bounds) {
 }
 
 #[test]
-fn to_r13_hold_over_two_leader_changes() {
+fn replication_invariants_hold_over_two_leader_changes() {
     assert_invariants(Bounds::new(FlushMode::Fsync, [1, 2, 3, 0, 0]));
     assert_invariants(Bounds::new(FlushMode::PageCache, [2, 2, 3, 0, 0]));
 }
 
 #[test]
-fn to_r14_hold_when_a_broker_loses_data() {
+fn replication_invariants_hold_when_a_broker_loses_data() {
     assert_invariants(Bounds::new(FlushMode::Fsync, [1, 1, 2, 1, 0]));
     assert_invariants(Bounds::new(FlushMode::PageCache, [1, 1, 2, 1, 0]));
 }
 
 #[test]
-fn hold_with_a_delayed_message() {
+fn replication_invariants_hold_with_a_delayed_message() {
     assert_invariants(Bounds::new(FlushMode::Fsync, [1, 1, 2, 0, 1]));
     assert_invariants(Bounds::new(FlushMode::PageCache, [2, 1, 1, 0, 1]));
 }
@@ -53,7 +53,7 @@ fn violated_without(guard: Guard) -> &'static str {
 }
 
 #[test]
-fn an_isr_shrink_must_wait_for_its_commit() {
+fn an_isr_shrink_must_not_take_effect_before_the_controller_commits_it() {
     assert_eq!(
         violated_without(Guard::IsrShrinkAwaitsCommit),
         "isr-completeness"
@@ -77,7 +77,7 @@ fn leaders_must_come_from_the_isr_or_elr() {
 }
 
 #[test]
-fn a_report_must_count_in_its_own_epoch_only() {
+fn a_followers_report_must_count_only_in_its_own_leader_epoch() {
     assert_eq!(
         violated_without(Guard::CheckReportEpoch),
         "isr-completeness"
@@ -101,7 +101,7 @@ fn a_flush_from_before_a_truncation_must_not_count() {
 }
 
 #[test]
-fn an_unclean_restart_must_leave_the_isr_and_elr() {
+fn a_replica_must_leave_the_isr_and_elr_after_an_unclean_restart() {
     assert_eq!(
         violated_without(Guard::RemoveAfterUncleanRestart),
         "leader-completeness"
@@ -109,7 +109,7 @@ fn an_unclean_restart_must_leave_the_isr_and_elr() {
 }
 
 #[test]
-fn hold_in_every_life_of_a_directory() {
+fn partition_directory_invariants_hold_in_every_reachable_state() {
     let states =
         ottla_model::search_directories().unwrap_or_else(|violation| panic!("{violation}"));
     println!("{states} states");
@@ -117,7 +117,7 @@ fn hold_in_every_life_of_a_directory() {
 }
 
 #[test]
-fn a_replica_takes_a_role_only_with_a_log_that_fits() {
+fn a_replica_leads_or_follows_only_after_its_log_is_within_the_required_offsets() {
     let states =
         ottla_model::search_preparations().unwrap_or_else(|violation| panic!("{violation}"));
     println!("{states} states");

@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_pair_without_a_conflict_is_drawn() {
+    fn the_seeds_cover_every_compatible_pair_of_features_and_faults() {
         let mixes = Vec::from_iter(
             (0..20_000)
                 .chain((FIRST_RECOVERY_SEED..).take(5_000))

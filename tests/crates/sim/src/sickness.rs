@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     #[ignore = "128 runs take minutes"]
-    fn writes_go_on_with_every_set_of_one_way_cuts_between_three_nodes() {
+    fn writes_continue_with_every_set_of_one_way_network_partitions_between_three_nodes() {
         for kind in [FaultKind::CutThree, FaultKind::BlockCalls] {
             let params = Params::scripted(0, Default::default());
             let mut faults = BTreeMap::new();

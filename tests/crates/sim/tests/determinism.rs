@@ -8,7 +8,7 @@ use ottla_sim::run;
 const SEEDS: [u64; 5] = [1, 2, 3, 4, 1_000_000_000_000_000_057];
 
 #[test]
-fn the_faults_of_an_outcome_repeat_its_run() {
+fn replaying_the_faults_of_a_run_gives_the_same_trace() {
     let drawn = run(SEEDS[0], false);
     let params = ottla_sim::Params::of(SEEDS[0]);
     let script = ottla_sim::script(&params, &drawn.faults);
@@ -24,7 +24,7 @@ fn the_faults_of_an_outcome_repeat_its_run() {
 }
 
 #[test]
-fn a_seed_twice_in_one_process_leaves_the_same_trace() {
+fn running_a_seed_twice_in_one_process_gives_the_same_trace() {
     for seed in SEEDS {
         let one = run(seed, true);
         let two = run(seed, true);
@@ -36,7 +36,7 @@ fn a_seed_twice_in_one_process_leaves_the_same_trace() {
 }
 
 #[test]
-fn a_seed_in_two_processes_leaves_the_same_trace() {
+fn running_a_seed_in_two_processes_gives_the_same_trace() {
     let traced = |seed: u64| {
         let output = Command::new(env!("CARGO_BIN_EXE_ottla-sim"))
             .args(["replay", "--no-shrink", &seed.to_string()])

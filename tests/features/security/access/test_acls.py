@@ -60,7 +60,7 @@ def test_a_denied_client_cannot_tell_whether_a_topic_exists(node: AuthorizedNode
 
 
 @also_on_kafka
-def test_automatic_creation_needs_create(node: AuthorizedNode) -> None:
+def test_automatic_topic_creation_needs_the_create_permission(node: AuthorizedNode) -> None:
     node.set_acls(acl("*", Op.WRITE, Kind.TOPIC, "auto"), acl("bob", Op.CREATE, Kind.CLUSTER, CLUSTER))
     alice, bob, topics = node.connect("alice"), node.connect("bob"), [dict(Name="auto")]
     assert errors(alice.call("Metadata", 12, Topics=topics, AllowAutoTopicCreation=True)) == TOPIC_DENIED
@@ -145,14 +145,14 @@ def test_the_balancer_names_only_topics_that_the_caller_may_describe(node: Autho
         assert errors(alice.call("DescribeBalancer", 0, TimeoutMs=30_000, Topic=topic)) == TOPIC_DENIED
 
 
-def test_only_our_client_is_told_the_keys_of_the_admin_service(node: AuthorizedNode) -> None:
+def test_api_versions_lists_ottlas_own_admin_apis_only_to_ottlas_client(node: AuthorizedNode) -> None:
     for name, expected in ("ottla-client", True), ("librdkafka", False):
         response = node.connect("alice").call("ApiVersions", 3, ClientSoftwareName=name, ClientSoftwareVersion="1")
         assert any(row["ApiKey"] >= 20_300 for row in response["ApiKeys"]) == expected
 
 
 @pytest.mark.full
-def test_an_undelete_needs_create_and_a_purge_needs_delete(node: AuthorizedNode) -> None:
+def test_an_undelete_needs_the_create_permission_and_a_purge_the_delete_permission(node: AuthorizedNode) -> None:
     node.ensure_topic("undone")
     node.set_acls(acl("alice", Op.DELETE, Kind.TOPIC, "undone"))
     alice = node.connect("alice")
@@ -194,7 +194,7 @@ def test_the_audit_log_has_denials_and_changes_but_no_secrets(node: AuthorizedNo
     assert len(denied) < 1000 and "hunter2" not in log and "-secret" not in log
 
 
-def test_neither_padding_nor_a_log_level_hides_a_change(node: AuthorizedNode) -> None:
+def test_neither_a_padded_request_nor_a_log_level_hides_a_change_from_the_audit_log(node: AuthorizedNode) -> None:
     def set_level(logger: str, level: str) -> set[int]:
         return errors(node.admin.call("IncrementalAlterConfigs", 1, **requests.set_config(8, "1", logger, level)))
 
@@ -209,7 +209,7 @@ def test_neither_padding_nor_a_log_level_hides_a_change(node: AuthorizedNode) ->
 
 @pytest.mark.full
 @pytest.mark.kafka_home
-def test_kafka_acls_tool(node: AuthorizedNode) -> None:
+def test_kafka_acls_sh_manages_acls(node: AuthorizedNode) -> None:
     node.set_acls()
     node.ensure_topic("tool-a")
     rule = ("--allow-principal", "User:alice", "--producer", "--topic", "tool-", "--resource-pattern-type", "prefixed")
@@ -230,7 +230,7 @@ def test_acls_cannot_be_listed_without_an_authorizer(start_cluster: Callable[...
 
 @pytest.mark.long
 @pytest.mark.alone
-def test_ten_thousand_acls_cost_under_three_percent(node: AuthorizedNode) -> None:
+def test_ten_thousand_acls_add_less_than_three_percent_of_cpu_time(node: AuthorizedNode) -> None:
     """Compares the broker's CPU time for a user with that for a super user, who bypasses the ACLs."""
     topic = "tenant-5000-orders"
     node.ensure_topic(topic)
@@ -247,7 +247,9 @@ def test_ten_thousand_acls_cost_under_three_percent(node: AuthorizedNode) -> Non
 
 @also_on_kafka
 @pytest.mark.full
-def test_a_cluster_that_the_user_cannot_see_whole_is_not_healthy(node: AuthorizedNode, binary: Path) -> None:
+def test_the_health_check_fails_if_the_user_may_not_describe_the_whole_cluster(
+    node: AuthorizedNode, binary: Path
+) -> None:
     def health(*acls: Message) -> CommandResult:
         node.set_acls(*acls)
         guests = f"127.0.0.1:{node.address(1)[1] + 1}"

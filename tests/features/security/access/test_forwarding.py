@@ -32,7 +32,7 @@ def _create(client: Client, topic: str) -> set[int]:
     return errors(client.call("CreateTopics", 7, **requests.create_topic(topic)))
 
 
-def test_the_forwarded_user_and_address_decide(node: AuthorizedNode) -> None:
+def test_a_forwarded_request_is_authorized_by_the_original_user_and_address(node: AuthorizedNode) -> None:
     node.set_acls(_cluster_acl("alice", Op.CREATE, "192.0.2.7"))
     elsewhere = {"User": {"name": "alice", "address": "192.0.2.8"}}
     assert _create(_declare(node.connect("admin"), elsewhere), "forwarded") == {_TOPIC_AUTHORIZATION_FAILED}
@@ -41,7 +41,7 @@ def test_the_forwarded_user_and_address_decide(node: AuthorizedNode) -> None:
     assert re.search(entry, node.log(1))
 
 
-def test_a_node_has_full_authority_until_it_loses_cluster_action(node: AuthorizedNode) -> None:
+def test_a_connection_acting_as_a_node_bypasses_acls_until_it_loses_cluster_action(node: AuthorizedNode) -> None:
     node.set_acls(_cluster_acl("bob", Op.CLUSTER_ACTION))
     assert _create(node.connect("bob"), "by-a-node") == {_TOPIC_AUTHORIZATION_FAILED}
     client = _declare(node.connect("bob"), "Node")
@@ -53,7 +53,7 @@ def test_a_node_has_full_authority_until_it_loses_cluster_action(node: Authorize
 
 
 @pytest.mark.parametrize("case", ["no permission", "client listener", "no login", "second identity", "malformed"])
-def test_a_refusal_closes_the_connection(node: AuthorizedNode, case: str) -> None:
+def test_a_refused_identity_forwarding_closes_the_connection(node: AuthorizedNode, case: str) -> None:
     node.set_acls(*(_cluster_acl(user, Op.CLUSTER_ACTION) for user in ("ANONYMOUS", "alice")))
     host, port = node.bootstrap.split(":")
     client = {

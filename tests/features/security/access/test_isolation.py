@@ -19,7 +19,7 @@ _BROKER, _GROUP = 4, 32
 
 @pytest.mark.full
 @pytest.mark.parametrize(("attack", "connections"), [(tenant.unread_responses, 40), (tenant.unfinished_frames, 8)])
-def test_held_request_memory_stops_no_other_principal(
+def test_one_principal_that_holds_request_memory_does_not_block_another(
     node: AuthorizedNode, attack: Callable[[tenant.Target], tenant.Steps], connections: int
 ) -> None:
     node.set_acls(*tenant.ACLS)
@@ -47,7 +47,7 @@ def guest_limit(node: AuthorizedNode, key: str, value: str) -> Iterator[None]:
 
 
 @pytest.mark.full
-def test_a_listener_has_a_dynamic_connection_rate(node: AuthorizedNode) -> None:
+def test_the_connection_rate_limit_of_a_listener_can_be_changed_dynamically(node: AuthorizedNode) -> None:
     with guest_limit(node, "max.connection.creation.rate", "4"):
         began = time.monotonic()
         assert all(node.connect("ANONYMOUS").served() for _ in range(9))
@@ -70,7 +70,7 @@ def test_a_listener_has_a_dynamic_connection_limit_that_is_shared_fairly(node: A
 
 
 @pytest.mark.full
-def test_a_request_describes_a_bounded_number_of_groups(node: AuthorizedNode) -> None:
+def test_describe_configs_describes_at_most_10000_groups_per_request(node: AuthorizedNode) -> None:
     groups = [dict(ResourceType=_GROUP, ResourceName=str(name), ConfigurationKeys=["-"]) for name in range(10_001)]
     *described, last = node.admin.call("DescribeConfigs", 4, Resources=groups)["Results"]
     assert (errors(described), errors(last)) == (set(), {INVALID_REQUEST})

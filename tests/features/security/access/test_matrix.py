@@ -44,12 +44,12 @@ def _acls(row: Row, kind: Kind) -> list[Message]:
     ]
 
 
-def test_every_served_api_has_a_row(node: AuthorizedNode) -> None:
+def test_every_served_api_is_in_the_permission_matrix(node: AuthorizedNode) -> None:
     served, covered = node.admin.served().keys(), {row.api for row in ROWS} | OPEN.keys()
     assert served >= covered - NOT_IN_KAFKA if node.is_kafka else served == covered
 
 
-def test_open_apis_need_no_permission(node: AuthorizedNode) -> None:
+def test_apis_without_authorization_need_no_permission(node: AuthorizedNode) -> None:
     node.set_acls()
     for api in OPEN.keys() & node.admin.served().keys():
         assert not errors(node.connect("ANONYMOUS").call(api, 0, **OPEN[api])) & set(DENIED.values()), api
@@ -58,7 +58,7 @@ def test_open_apis_need_no_permission(node: AuthorizedNode) -> None:
 @pytest.mark.parametrize(
     ("row", "kind"), [pytest.param(row, kind, id=f"{row.api}-{kind.name}") for row in ROWS for kind in row.needs]
 )
-def test_permission(node: AuthorizedNode, row: Row, kind: Kind) -> None:
+def test_every_api_version_is_allowed_only_with_its_permission(node: AuthorizedNode, row: Row, kind: Kind) -> None:
     topic_id = node.ensure_topic(TOPIC)
     if G in row.needs:
         node.retry("OffsetCommit", 8, requests.commit(GROUP, TOPIC))

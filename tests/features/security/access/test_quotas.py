@@ -55,7 +55,7 @@ def test_a_produce_over_the_quota_succeeds_and_mutes_its_connection(node: Author
 
 
 @also_on_kafka
-def test_a_fetch_over_the_quota_has_no_records(node: AuthorizedNode, set_quota: SetQuota) -> None:
+def test_a_fetch_over_the_quota_returns_no_records(node: AuthorizedNode, set_quota: SetQuota) -> None:
     node.ensure_topic("fetched")
     # Kafka 4.3.1 measures over a window that grows from 10 to 11 s, so the batch exceeds 11 s of the quota.
     node.admin.succeed("Produce", 9, **requests.produce("fetched", 113_000))
@@ -73,7 +73,9 @@ def test_a_fetch_over_the_quota_has_no_records(node: AuthorizedNode, set_quota: 
 
 
 @also_on_kafka
-def test_the_mutation_quota_rejects_the_request_after_a_burst(node: AuthorizedNode, set_quota: SetQuota) -> None:
+def test_the_controller_mutation_quota_rejects_the_request_after_a_burst(
+    node: AuthorizedNode, set_quota: SetQuota
+) -> None:
     set_quota({"user": "bob"}, "controller_mutation_rate", 0.1)
     assert node.connect("bob").succeed("CreateTopics", 7, **requests.create_topic("burst", 3))["ThrottleTimeMs"] == 0
     for api, version, request in (
@@ -107,7 +109,7 @@ def test_the_connection_quota_closes_the_excess_of_one_address(node: AuthorizedN
 
 
 @pytest.mark.full
-def test_librdkafka_stays_within_a_tenth_of_its_quotas(node: AuthorizedNode, set_quota: SetQuota) -> None:
+def test_librdkafkas_throughput_is_within_ten_percent_of_its_quotas(node: AuthorizedNode, set_quota: SetQuota) -> None:
     rate, size, count = 1_000_000, 10_000, 3_000
     node.ensure_topic("paced")
     for key in ("producer_byte_rate", "consumer_byte_rate"):
@@ -130,7 +132,7 @@ def test_librdkafka_stays_within_a_tenth_of_its_quotas(node: AuthorizedNode, set
 
 @pytest.mark.full
 @pytest.mark.kafka_home
-def test_kafka_configs_tool(node: AuthorizedNode) -> None:
+def test_kafka_configs_sh_manages_quotas(node: AuthorizedNode) -> None:
     entity = ("--user", "tool", "--client-defaults")
     node.tool("kafka-configs.sh", *entity, "--alter", "--add-config", "producer_byte_rate=1024,request_percentage=0.5")
     described = node.tool("kafka-configs.sh", *entity, "--describe")

@@ -43,7 +43,9 @@ class Move:
         return not self._admin.succeed("ListPartitionReassignments", 0, Topics=None)["Topics"]
 
 
-def test_in_sync_replicas_are_exempt_and_a_throttle_can_be_lifted(shared_cluster: OttlaProcesses) -> None:
+def test_in_sync_replicas_are_not_throttled_and_a_replication_throttle_can_be_removed(
+    shared_cluster: OttlaProcesses
+) -> None:
     move = Move(shared_cluster, "lifted", (1, 1))
     move.throttle("leader", 1, "*", "1")
     move.produce(3)

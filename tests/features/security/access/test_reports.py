@@ -17,7 +17,7 @@ def _is_throttled(node: AuthorizedNode, client_id: str) -> bool:
     return response["ThrottleTimeMs"] > 0
 
 
-def test_a_prefix_of_one_character_matches_among_longer_ones(node: AuthorizedNode) -> None:
+def test_a_one_character_prefixed_acl_matches_among_longer_prefixes(node: AuthorizedNode) -> None:
     """https://github.com/apache/kafka/pull/5994 (KAFKA-7702), https://github.com/redpanda-data/console/issues/440"""
     node.ensure_topic("reported")
     others = [acl("bob", Op.WRITE, Kind.TOPIC, name, prefixed=True) for name in ("ra", "repa", "reported-", "r*")]
@@ -45,7 +45,9 @@ def test_acls_of_other_principal_types_are_listed_but_grant_nothing(node: Author
 
 
 @pytest.mark.parametrize("name", ["<default>", "team/a b%2F*"])
-def test_a_quota_applies_to_its_literal_name(node: AuthorizedNode, set_quota: SetQuota, name: str) -> None:
+def test_a_quota_entity_name_with_special_characters_is_matched_literally(
+    node: AuthorizedNode, set_quota: SetQuota, name: str
+) -> None:
     """https://github.com/apache/kafka/pull/18966 (KAFKA-18808), https://github.com/apache/kafka/pull/15481"""
     set_quota({"client-id": name}, _RATE, 10_000)
     (entry,) = node.admin.succeed("DescribeClientQuotas", 1)["Entries"]

@@ -220,7 +220,7 @@ def _leaks(request: object, response: object) -> bool:
     return any(name in str(response) and name not in str(request) for name in (TOPIC, GROUP, TXN, DELETED, SECRET))
 
 
-def test_every_route_in_the_sources_has_a_row() -> None:
+def test_every_http_route_in_the_source_code_is_in_the_access_table() -> None:
     def read(*patterns: str) -> str:
         return "".join(path.read_text() for pattern in patterns for path in ROOT.glob(pattern))
 
@@ -240,7 +240,7 @@ def test_every_route_in_the_sources_has_a_row() -> None:
 
 
 @each_caller
-def test_http_ports(node: Node, user: str) -> None:
+def test_every_http_route_serves_only_authorized_callers(node: Node, user: str) -> None:
     schema, wrong = node.web("registry", "bob", "GET", f"/subjects/{SUBJECT}/versions/1").json(), []
     deleted = urlsafe_b64encode(node.deleted["TopicId"]).decode().rstrip("=")
     values = schema | dict(
@@ -257,7 +257,7 @@ def test_http_ports(node: Node, user: str) -> None:
 
 
 @each_caller
-def test_kafka_listeners(node: Node, user: str) -> None:
+def test_every_api_on_every_kafka_listener_serves_only_authorized_callers(node: Node, user: str) -> None:
     assert node.listening() == set(node.ports.values())
     assert all(_acts_as_node(node.ports["users"], "admin")) and grpc.admits(node.ports["controller"], user="admin")
     wrong, topic_id, newest = [], node.ensure_topic(TOPIC), _versions(node.ports["users"], "admin")
@@ -291,7 +291,7 @@ def test_kafka_listeners(node: Node, user: str) -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_the_implicit_controller_listener_serves_nobody(binary: Path) -> None:
+def test_the_implicit_controller_listener_of_a_single_node_refuses_outside_callers(binary: Path) -> None:
     with Node(binary, implicit=True) as node:
         (port,), newest = node.listening() - set(node.ports.values()), _versions(node.ports["users"], "admin")
         for user in (*CALLERS, "admin"):

@@ -14,7 +14,7 @@ _ONE_RECORD = dict(MaxRecords=1, MaxBytes=1 << 20)
 _TOPIC_DENIED = {DENIED[Kind.TOPIC]}
 
 
-def test_naming_a_dead_letter_topic_needs_write(node: AuthorizedNode) -> None:
+def test_configuring_a_dead_letter_topic_needs_write_permission_on_it(node: AuthorizedNode) -> None:
     request = requests.set_config(32, "jobs", DEAD_LETTERS, "dlq.jobs")
     for op, expected in (Op.READ, _TOPIC_DENIED), (Op.WRITE, set()):
         node.set_acls(acl("allow", Op.ALTER_CONFIGS, Kind.GROUP, "jobs"), acl("allow", op, Kind.TOPIC, "dlq.jobs"))
@@ -46,7 +46,7 @@ def test_dead_letters_wait_while_their_owner_lacks_a_permission(node: Authorized
     until("the copy", 20, copies)
 
 
-def test_a_session_is_throttled_and_loses_a_revoked_topic(node: AuthorizedNode) -> None:
+def test_a_share_session_is_throttled_and_loses_a_topic_whose_acl_is_revoked(node: AuthorizedNode) -> None:
     topic_id, group = node.ensure_topic("queued"), acl("allow", Op.READ, Kind.GROUP, "queue")
     node.admin.succeed("Produce", 12, **requests.produce("queued", 105_000))
     node.retry("AlterShareGroupOffsets", 0, dict(GroupId="queue", Topics=[dict(TopicName="queued", Partitions=[{}])]))
@@ -63,7 +63,7 @@ def test_a_session_is_throttled_and_loses_a_revoked_topic(node: AuthorizedNode) 
     assert errors(client.call("ShareAcknowledge", 2, **member, ShareSessionEpoch=2, Topics=accept)) == _TOPIC_DENIED
 
 
-def test_offset_changes_need_read_on_the_topic(node: AuthorizedNode) -> None:
+def test_changing_share_group_offsets_needs_read_permission_on_the_topic(node: AuthorizedNode) -> None:
     node.ensure_topic("reset")
     group, topic = acl("allow", Op.ALL, Kind.GROUP, "reset"), dict(TopicName="reset")
     for op, expected in (Op.DESCRIBE, _TOPIC_DENIED), (Op.READ, set()):

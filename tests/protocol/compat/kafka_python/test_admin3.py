@@ -111,7 +111,7 @@ def test_members_are_removed_and_groups_filtered(servers: str) -> None:
 
 
 @pytest.mark.versions(3)
-def test_log_dirs_quorum_features_and_versions(servers: str) -> None:
+def test_log_dirs_quorum_features_and_api_versions_are_described(servers: str) -> None:
     topic = new_topic(servers, 1)
     send(servers, topic, [b"x" * 1000])
     with admin_client(servers) as admin:

@@ -75,7 +75,7 @@ def test_read_committed_reads_all_acknowledged_records(servers: str) -> None:
             equal(len(read(client, 50)), 50, level)
 
 
-def test_fetch_sessions_over_many_partitions(servers: str) -> None:
+def test_fetch_sessions_work_with_many_partitions(servers: str) -> None:
     count = 30
     topic = new_topic(servers, count)
     for sessions in (True, False):

@@ -140,7 +140,7 @@ def _check_rebalance(
         check_events(stays.events)
 
 
-def test_range_assignor_and_rebalance_callbacks(servers: str) -> None:
+def test_the_range_assignor_rebalances_and_calls_the_listener(servers: str) -> None:
     def in_order(events: list[str]) -> None:
         wanted = iter(events)
         expected = ("assigned 4", "revoked 4", "assigned 2", "revoked 2", "assigned 4")
@@ -149,16 +149,16 @@ def test_range_assignor_and_rebalance_callbacks(servers: str) -> None:
     _check_rebalance(servers, [RangePartitionAssignor], in_order)
 
 
-def test_roundrobin_assignor(servers: str) -> None:
+def test_the_roundrobin_assignor_shares_the_partitions(servers: str) -> None:
     _check_rebalance(servers, [RoundRobinPartitionAssignor])
 
 
-def test_sticky_assignor(servers: str) -> None:
+def test_the_sticky_assignor_shares_the_partitions(servers: str) -> None:
     _check_rebalance(servers, [StickyPartitionAssignor])
 
 
 @pytest.mark.versions(3)
-def test_cooperative_sticky_assignor(servers: str) -> None:
+def test_the_cooperative_sticky_assignor_shares_the_partitions(servers: str) -> None:
     from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
 
     _check_rebalance(servers, [CooperativeStickyAssignor])

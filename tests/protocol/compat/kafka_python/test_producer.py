@@ -23,7 +23,7 @@ def test_every_codec_round_trips(servers: str) -> None:
     equal([r.offset for r in got], list(range(len(got))), "offsets")
 
 
-def test_nulls_headers_and_timestamps(servers: str) -> None:
+def test_nulls_headers_and_timestamps_round_trip(servers: str) -> None:
     topic, headers = new_topic(servers, 1), [("a", b"1"), ("a", b"2")]
     with producer(servers) as client:
         client.send(topic, None, key=b"k", headers=headers, partition=0, timestamp_ms=1_700_000_000_123)
@@ -37,7 +37,7 @@ def test_nulls_headers_and_timestamps(servers: str) -> None:
 
 
 @pytest.mark.versions(3)
-def test_acks_0(servers: str) -> None:
+def test_records_produced_with_acks_0_are_stored(servers: str) -> None:
     """Version 2.3 is excluded: it never flushes acks=0 requests from its send buffer, with any broker."""
     topic = new_topic(servers, 1)
     with producer(servers, acks=0) as sender, assigned(servers, topic) as client:
@@ -46,7 +46,7 @@ def test_acks_0(servers: str) -> None:
         equal(len(read(client, 20)), 20, "records sent with acks=0")
 
 
-def test_acks_1_and_idempotence(servers: str) -> None:
+def test_records_produced_with_acks_1_or_idempotence_are_stored(servers: str) -> None:
     topic = new_topic(servers, 1)
     send(servers, topic, [b"x"] * 20, acks=1)
     offsets = [m.offset for m in send(servers, topic, [b"x"] * 20, enable_idempotence=True)]

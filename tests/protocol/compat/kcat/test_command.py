@@ -31,7 +31,7 @@ def test_produces_consumes_and_queries(world: World) -> None:
     equal(kcat(world, "-Q", "-t", f"{topic}:0:-2").split()[-1], "0", "the start offset")
 
 
-def test_every_codec_with_headers(world: World) -> None:
+def test_every_compression_codec_round_trips_with_headers(world: World) -> None:
     topic = unique("kcat")
     topics.create(world.bootstrap, topic, 1)
     codecs = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -70,7 +70,7 @@ def _produced_after(world: World, topic: str, time_ms: int) -> bool:
     return int(kcat(world, "-C", "-t", topic, "-e", "-q", "-o", "-1", "-f", "%T\\n")) >= time_ms
 
 
-def test_balanced_consumer_commits(world: World) -> None:
+def test_a_consumer_in_a_group_commits_its_offsets(world: World) -> None:
     topic, group = unique("kcat"), unique("g")
     topics.create(world.bootstrap, topic, 2)
     lines = "".join(f"{n}\n" for n in range(20))

@@ -33,7 +33,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 
 @pytest.mark.quick
-def test_topics_and_configs(world: World) -> None:
+def test_topics_and_their_configs_are_managed(world: World) -> None:
     admin, topic = topics.admin(world.bootstrap), unique("admin")
     topics.create(world.bootstrap, topic, 2, {"retention.ms": "86400000"})
     again = admin.create_topics([NewTopic(topic, 1, 1)])[topic]

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 
 @pytest.mark.quick
-def test_offsets_by_time(world: World) -> None:
+def test_offsets_are_found_by_timestamp(world: World) -> None:
     topic = unique("times")
     topics.create(world.bootstrap, topic, 1)
     producer = Producer({"bootstrap.servers": world.bootstrap, "acks": "all", "linger.ms": 0})

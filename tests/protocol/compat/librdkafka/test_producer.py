@@ -28,7 +28,7 @@ def test_every_codec_round_trips(world: World) -> None:
     equal(got[0].key(), b"key", "key")
 
 
-def test_acks_0_1_and_idempotence(world: World) -> None:
+def test_records_produced_with_acks_0_acks_1_or_idempotence_are_stored(world: World) -> None:
     topic = unique("acks")
     topics.create(world.bootstrap, topic, 1)
     for config in ({"acks": "0"}, {"acks": "1"}, {"enable.idempotence": True}):
@@ -119,7 +119,7 @@ def test_an_invalid_topic_name_is_rejected(world: World) -> None:
         raise AssertionError("a topic name with a slash was accepted")
 
 
-def test_many_partitions_in_one_flush(world: World) -> None:
+def test_one_flush_delivers_records_to_many_partitions(world: World) -> None:
     topic, count = unique("many"), 2000
     topics.create(world.bootstrap, topic, 24)
     producer = Producer({"bootstrap.servers": world.bootstrap, "enable.idempotence": True, "linger.ms": 20})

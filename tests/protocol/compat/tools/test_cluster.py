@@ -61,7 +61,7 @@ def test_log_dirs_describe(world: World) -> None:
         equal((partition["partition"], partition["size"] > 1000), (f"{topic}-0", True), "the partition")
 
 
-def test_client_compatibility_test(world: World) -> None:
+def test_kafkas_client_compatibility_test_passes(world: World) -> None:
     topic = unique("cct")
     topics.create(world.bootstrap, topic, 1)
     supported = ("offsets-for-times", "cluster-id", "idempotent-producer", "describe-configs", "create-topics")

@@ -38,7 +38,7 @@ def test_keys_headers_and_positions_are_shown(world: World) -> None:
     equal(read, ["Partition:0;Offset:0;a:1,b:2;key;value"], "the record")
 
 
-def test_codecs_acks_and_settings(world: World) -> None:
+def test_the_console_producer_works_with_every_codec_and_acks_setting(world: World) -> None:
     topic = unique("console")
     topics.create(world.bootstrap, topic, 1)
     for codec in ("gzip", "snappy", "lz4", "zstd"):
@@ -50,7 +50,7 @@ def test_codecs_acks_and_settings(world: World) -> None:
     equal(len(_consume(world, *committed)), 5, "records with read_committed")
 
 
-def test_several_topics_by_a_pattern(world: World) -> None:
+def test_the_console_consumer_reads_several_topics_by_a_pattern(world: World) -> None:
     prefix = unique("console")
     for letter in "ab":
         topics.create(world.bootstrap, f"{prefix}-{letter}", 1)

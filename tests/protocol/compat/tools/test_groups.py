@@ -109,7 +109,7 @@ def test_offsets_and_groups_are_deleted(world: World) -> None:
     contains(_all_output(world, "--delete", "--group", absent), ["GroupIdNotFoundException"], "deleting a missing name")
 
 
-def test_groups_of_the_consumer_protocol(world: World) -> None:
+def test_kafka_consumer_groups_handles_groups_of_the_consumer_protocol(world: World) -> None:
     topic, group = unique("cg"), unique("g")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 10)

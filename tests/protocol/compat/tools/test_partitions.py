@@ -32,7 +32,7 @@ def _file(content: object) -> Iterator[str]:
 
 @pytest.mark.needs("ElectLeaders")
 @pytest.mark.quick
-def test_leader_election(world: World) -> None:
+def test_kafka_leader_election_elects_leaders(world: World) -> None:
     topic = unique("le")
     topics.create(world.bootstrap, topic, 2)
     election = ("--election-type", "preferred")
@@ -44,7 +44,7 @@ def test_leader_election(world: World) -> None:
 
 
 @pytest.mark.needs("AlterPartitionReassignments")
-def test_reassign_partitions(world: World) -> None:
+def test_kafka_reassign_partitions_moves_replicas(world: World) -> None:
     topic = unique("rp")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x" * 1000] * 50)
@@ -64,7 +64,7 @@ def test_reassign_partitions(world: World) -> None:
 
 
 @pytest.mark.needs("AlterPartitionReassignments")
-def test_reassign_partitions_with_a_throttle(world: World) -> None:
+def test_kafka_reassign_partitions_moves_replicas_with_a_throttle(world: World) -> None:
     topic = unique("rp")
     topics.create(world.bootstrap, topic, 1)
     before = topics.wait_in_sync(world.cluster, topic)[0].replicas
@@ -86,7 +86,7 @@ def test_reassign_partitions_proposes_a_plan(world: World) -> None:
     equal([len(plan["partitions"]) for plan in plans], [2, 2], "partitions of the current and the proposed plan")
 
 
-def test_replica_verification(world: World) -> None:
+def test_kafka_replica_verification_finds_the_replicas_in_sync(world: World) -> None:
     topic = unique("rv")
     topics.create(world.bootstrap, topic, 2)
     produce(world, topic, [b"x"] * 100)

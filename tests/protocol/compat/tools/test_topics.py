@@ -43,7 +43,7 @@ def test_manual_replica_assignment_and_describe_by_id(world: World) -> None:
     contains(_describe(world, "--topic-id", found[1] if found else ""), [f"Topic: {topic}"], "describe by id")
 
 
-def test_if_exists_and_if_not_exists(world: World) -> None:
+def test_kafka_topics_honors_if_exists_and_if_not_exists(world: World) -> None:
     topic = unique("jt")
     create = ("--create", "--topic", topic, "--partitions", "1", "--replication-factor", "3")
     tool(world, "topics", *create)

@@ -49,14 +49,14 @@ def _committed(world: World, topic: str, count: int = 1) -> list[bytes | None]:
         return values(consume(consumer, count))
 
 
-def test_list_with_filters(world: World, name: str, producer: Producer) -> None:
+def test_kafka_transactions_lists_transactions_by_filter(world: World, name: str, producer: Producer) -> None:
     (row,) = _rows(world, "list", "--transactional-id-pattern", name)
     assert (row["TransactionalId"], row["TransactionState"]) == (name, "Ongoing")
     assert row in _rows(world, "list")
     assert row not in _rows(world, "list", "--duration-filter", "600000")
 
 
-def test_describe(world: World, name: str, producer: Producer) -> None:
+def test_kafka_transactions_describes_a_transaction(world: World, name: str, producer: Producer) -> None:
     (row,) = _rows(world, "describe", "--transactional-id", name)
     assert (row["TransactionState"], row["TransactionTimeoutMs"]) == ("Ongoing", "300000")
     assert row["TopicPartitions"] == f"{name}-0"
@@ -68,7 +68,9 @@ def test_find_hanging_ignores_a_live_transaction(world: World, name: str, produc
     assert _rows(world, "find-hanging", "--broker-id", "1") == []
 
 
-def test_abort_by_start_offset(world: World, name: str, producer: Producer) -> None:
+def test_kafka_transactions_aborts_a_transaction_by_its_start_offset(
+    world: World, name: str, producer: Producer
+) -> None:
     tool(world, "transactions", "abort", "--topic", name, "--partition", "0", "--start-offset", "0")
     assert _committed(world, name) == [b"plain"]
 
@@ -81,7 +83,7 @@ def test_describe_producers_and_abort_by_producer_id(world: World, name: str, pr
     assert _committed(world, name) == [b"plain"]
 
 
-def test_force_terminate(world: World, name: str, producer: Producer) -> None:
+def test_kafka_transactions_force_terminates_a_transaction(world: World, name: str, producer: Producer) -> None:
     tool(world, "transactions", "forceTerminateTransaction", "--transactionalId", name)
     assert _committed(world, name) == [b"plain"]
     assert failure(lambda: producer.commit_transaction(30)) == "_FENCED"

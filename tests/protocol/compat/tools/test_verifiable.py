@@ -27,7 +27,7 @@ def test_producer_and_consumer_perf_test(world: World) -> None:
     equal("40000" in output, True, f"40000 records in\n{output}")
 
 
-def test_e2e_latency(world: World) -> None:
+def test_kafka_e2e_latency_completes(world: World) -> None:
     topic = unique("e2e")
     arguments = ("--topic", topic, "--num-records", "200", "--producer-acks", "all", "--record-size", "100")
     contains(tool(world, "e2e-latency", *arguments), ["Avg latency", "Percentiles"], "tool output")
@@ -56,7 +56,7 @@ def _event(printed: str, name: str) -> dict[str, Any]:
     return dict(found)
 
 
-def test_streams_application_reset(world: World) -> None:
+def test_kafka_streams_application_reset_completes(world: World) -> None:
     topic, application = unique("input"), unique("app")
     topics.create(world.bootstrap, topic, 1)
     internal = f"{application}-store-changelog"

@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn request_in_an_old_generation_must_fail() {
+    fn a_request_with_an_old_group_generation_must_fail() {
         let granted = |generation| {
             ids(|g, f| {
                 g.joined("g", GroupPosition::default(), (3, "a"), None, f);
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_has_one_owner() {
+    fn a_partition_must_have_at_most_one_owner_in_a_group() {
         let then = |generation, now_ms, gave_up| {
             ids(|g, f| {
                 g.assigned("g", &assignment("a", 3, 1_000), 1_001, f);
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_misses_the_rebalance_timeout_may_be_evicted() {
+    fn a_member_that_misses_the_rebalance_timeout_may_be_evicted() {
         let then = |now_ms, stable_ms| {
             ids(|g, f| {
                 g.assigned("g", &assignment("a", 3, 1_000), 1_001, f);
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn coordinator_must_load_before_serving() {
+    fn a_coordinator_must_load_its_state_before_it_serves_requests() {
         assert!(ids(|_, f| Groups::serves("p", 7, 7, f)).is_empty());
         assert_eq!(
             ids(|_, f| Groups::serves("p", 6, 7, f)),

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_diverged_controller_is_detected() {
+    fn a_standby_controller_whose_metadata_diverged_is_detected() {
         let mut leader = ClusterState::default();
         let mut standby = Standby::default();
         let mut found = Vec::new();

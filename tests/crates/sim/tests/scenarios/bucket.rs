@@ -12,7 +12,7 @@ fn wait_for_local_retention(cluster: &mut Cluster, id: PartitionId) {
 }
 
 #[test]
-fn uploads_and_backups_catch_up_after_an_outage_of_the_store() {
+fn uploads_and_backups_catch_up_after_an_outage_of_the_object_store() {
     Scenario::default()
         .with(Feature::Backups)
         .under_load()
@@ -26,7 +26,7 @@ fn uploads_and_backups_catch_up_after_an_outage_of_the_store() {
 }
 
 #[test]
-fn a_leader_knows_the_end_of_an_epoch_that_is_only_in_the_bucket() {
+fn a_leader_knows_the_end_offset_of_a_leader_epoch_that_is_only_in_the_bucket() {
     Scenario::default()
         .with(Feature::Bucket)
         .catches(Mutant::EpochsOnlyLocal)
@@ -68,7 +68,7 @@ fn a_leader_finds_and_keeps_the_uploads_that_a_recovered_quorum_has_missed() {
 }
 
 #[test]
-fn a_read_ends_although_its_chunk_alone_fills_the_cache() {
+fn a_tiered_read_completes_although_one_chunk_fills_the_whole_cache() {
     Scenario::default()
         .with(Feature::Bucket)
         .tune(|params| params.bucket.as_mut().unwrap().cache_bytes = 2_048)
@@ -81,7 +81,7 @@ fn a_read_ends_although_its_chunk_alone_fills_the_cache() {
 }
 
 #[test]
-fn an_incomplete_point_takes_nothing_from_one_that_expired_while_another_broker_made_the_backups() {
+fn an_incomplete_restore_point_reuses_nothing_from_one_that_another_broker_has_expired() {
     Scenario::default()
         .with(Feature::Backups)
         .with(Feature::MinIsrOne)

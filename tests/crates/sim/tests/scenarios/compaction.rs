@@ -25,7 +25,7 @@ fn a_replica_that_has_missed_expired_tombstones_copies_the_log_again() {
 }
 
 #[test]
-fn a_power_cut_during_a_segment_swap_loses_nothing() {
+fn a_power_loss_during_the_segment_swap_of_a_compaction_loses_nothing() {
     compacted()
         .with(Feature::OneReplica)
         .with(Feature::SwapCrashes)

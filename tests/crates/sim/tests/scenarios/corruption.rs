@@ -58,7 +58,7 @@ fn a_scrub_finds_a_base_offset_that_is_too_high_in_the_last_batch_of_a_segment()
 }
 
 #[test]
-fn a_scrub_reads_the_batch_that_contains_the_log_start() {
+fn a_scrub_checks_the_batch_that_contains_the_log_start_offset() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         let mut builder = BatchBuilder::new(1);
@@ -76,7 +76,7 @@ fn a_scrub_reads_the_batch_that_contains_the_log_start() {
 }
 
 #[test]
-fn recovery_does_not_take_a_corrupt_base_offset_for_the_end_of_the_log() {
+fn recovery_does_not_mistake_a_corrupt_base_offset_for_the_end_of_the_log() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         write_segments(cluster, id);
@@ -90,7 +90,7 @@ fn recovery_does_not_take_a_corrupt_base_offset_for_the_end_of_the_log() {
 }
 
 #[test]
-fn a_leader_that_meets_corruption_while_it_replicates_steps_down() {
+fn a_leader_that_reads_a_corrupt_batch_for_a_follower_steps_down() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         cluster.kill(3);
@@ -123,7 +123,7 @@ fn a_corrupt_sole_replica_serves_valid_batches_and_reports_the_loss() {
 }
 
 #[test]
-fn a_corrupt_header_is_repaired_whether_the_start_or_a_truncation_meets_it() {
+fn a_corrupt_batch_header_is_repaired_whether_startup_or_a_truncation_finds_it() {
     // The start reads only the headers after a segment's last index entry.
     for offset in [7, 4] {
         Scenario::default().run(|cluster| {
@@ -144,7 +144,7 @@ fn a_corrupt_header_is_repaired_whether_the_start_or_a_truncation_meets_it() {
 }
 
 #[test]
-fn a_shifted_batch_in_a_compacted_log_does_not_overrule_the_list_of_leader_epochs() {
+fn a_corrupt_base_offset_in_a_compacted_log_does_not_overwrite_the_leader_epoch_history() {
     Scenario::default()
         .with(Feature::Compaction)
         .tune(|params| params.compaction.as_mut().unwrap().segment_bytes = 16 << 10)
@@ -180,7 +180,7 @@ fn a_shifted_batch_in_a_compacted_log_does_not_overrule_the_list_of_leader_epoch
 }
 
 #[test]
-fn a_replica_whose_quarantine_has_failed_halfway_does_not_lead() {
+fn a_replica_that_failed_halfway_through_setting_its_corrupt_log_aside_does_not_lead() {
     Scenario::default()
         .with(Feature::MinIsrOne)
         .tune(|params| params.checkpoint_ms = 600_000)

@@ -15,7 +15,7 @@ fn log_start(cluster: &Cluster, broker: i32) -> i64 {
 }
 
 #[test]
-fn an_acknowledged_deletion_applies_to_every_replica() {
+fn an_acknowledged_delete_records_request_applies_to_every_replica() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         cluster.produce_many(id, 30);
@@ -77,7 +77,7 @@ fn only_the_leader_deletes_records() {
 }
 
 #[test]
-fn deleted_records_stay_deleted_after_a_power_cut() {
+fn deleted_records_stay_deleted_after_a_power_loss() {
     Scenario::default().repeat(3).run(|cluster| {
         let id = cluster.partition();
         cluster.produce_many(id, 20);
@@ -93,7 +93,7 @@ fn deleted_records_stay_deleted_after_a_power_cut() {
 }
 
 #[test]
-fn a_fenced_replica_delays_no_deletion_and_applies_it_later() {
+fn delete_records_does_not_wait_for_a_fenced_replica_which_applies_it_later() {
     // Within the log of the fenced replica, and beyond its end.
     for before in [5, 15] {
         Scenario::default().run(|cluster| {
@@ -109,7 +109,7 @@ fn a_fenced_replica_delays_no_deletion_and_applies_it_later() {
 }
 
 #[test]
-fn a_deletion_needs_no_disk_space_but_waits_for_a_live_replica_that_lags() {
+fn delete_records_needs_no_disk_space_but_waits_for_a_live_replica_that_lags() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         cluster.produce_many(id, 5);
@@ -128,7 +128,7 @@ fn a_deletion_needs_no_disk_space_but_waits_for_a_live_replica_that_lags() {
 }
 
 #[test]
-fn a_deletion_waits_for_an_eligible_leader_replica() {
+fn delete_records_waits_for_an_eligible_leader_replica() {
     Scenario::default()
         .with(Feature::TwoReplicas)
         .run(|cluster| {
@@ -147,7 +147,7 @@ fn a_deletion_waits_for_an_eligible_leader_replica() {
 }
 
 #[test]
-fn a_log_start_inside_a_batch_is_durable_before_it_is_acknowledged() {
+fn a_log_start_offset_inside_a_batch_is_durable_before_delete_records_responds() {
     Scenario::default()
         .with(Feature::TwoReplicas)
         .with(Feature::MinIsrOne)

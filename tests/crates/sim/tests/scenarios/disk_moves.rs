@@ -27,7 +27,7 @@ fn future_replica(cluster: &Cluster, id: PartitionId) -> Option<FutureReplica> {
 }
 
 #[test]
-fn a_leader_and_a_follower_move_under_load_without_an_error_or_an_isr_change() {
+fn replicas_move_between_disks_under_load_without_an_error_or_an_isr_change() {
     for replicas in [[1, 2], [2, 1]] {
         two_disks().run(|cluster| {
             let id = create_on(cluster, 0, "moved", &replicas);
@@ -70,7 +70,7 @@ fn a_leader_and_a_follower_move_under_load_without_an_error_or_an_isr_change() {
 }
 
 #[test]
-fn a_throttled_move_is_listed_survives_a_restart_and_ends_with_its_reason() {
+fn a_throttled_disk_move_survives_a_restart_and_ends_if_cancelled_or_the_topic_is_deleted() {
     two_disks().run(|cluster| {
         let names = ["resumed", "cancelled", "deleted"];
         let ids = names.map(|name| create_on(cluster, 0, name, &[1]));
@@ -102,7 +102,7 @@ fn a_throttled_move_is_listed_survives_a_restart_and_ends_with_its_reason() {
 }
 
 #[test]
-fn a_cordoned_directory_gets_nothing_and_an_unwritten_log_can_move() {
+fn a_cordoned_log_directory_gets_no_replica_and_an_empty_log_can_move_between_disks() {
     two_disks().run(|cluster| {
         let broker = cluster.broker(1);
         cluster.set_config(
@@ -134,7 +134,7 @@ fn a_cordoned_directory_gets_nothing_and_an_unwritten_log_can_move() {
 }
 
 #[test]
-fn a_move_that_does_not_fit_is_given_up_and_refused() {
+fn a_move_to_a_disk_without_enough_space_is_abandoned_and_then_refused() {
     two_disks().run(|cluster| {
         let id = create_on(cluster, 0, "large", &[1]);
         cluster.produce_many(id, 20);
@@ -152,7 +152,7 @@ fn a_move_that_does_not_fit_is_given_up_and_refused() {
 }
 
 #[test]
-fn a_copy_is_kept_while_its_source_is_absent() {
+fn the_partial_copy_of_a_disk_move_is_kept_while_the_source_disk_is_missing() {
     two_disks().run(|cluster| {
         let only = create_on(cluster, 0, "only", &[1]);
         create_on(cluster, 0, "shared", &[1, 2]);
@@ -171,7 +171,7 @@ fn a_copy_is_kept_while_its_source_is_absent() {
 }
 
 #[test]
-fn a_move_does_not_clean_up_on_a_source_disk_that_fails_during_the_switch() {
+fn a_disk_move_does_not_touch_a_source_disk_that_fails_while_the_move_completes() {
     two_disks().run(|cluster| {
         let id = create_on(cluster, 0, "moved", &[2, 1]);
         cluster.run_for(2 * SECOND);
@@ -199,7 +199,7 @@ fn reassigned_replicas_go_to_the_disk_with_most_space() {
 }
 
 #[test]
-fn a_log_with_too_many_segments_is_not_moved() {
+fn a_log_with_too_many_segments_is_not_moved_to_another_disk() {
     two_disks()
         .configure(|config| config.moved_segments_max = 3)
         .run(|cluster| {

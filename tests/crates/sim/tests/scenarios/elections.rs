@@ -82,7 +82,7 @@ fn two_nodes_that_return_after_a_crash_of_all_serve_without_the_former_leader() 
 }
 
 #[test]
-fn without_fsync_the_longest_log_leads_after_a_power_cut_of_all() {
+fn without_fsync_the_longest_log_leads_after_all_brokers_lose_power() {
     Scenario::default()
         .with(Feature::PageMode)
         .repeat(3)
@@ -106,7 +106,7 @@ fn without_fsync_the_longest_log_leads_after_a_power_cut_of_all() {
 }
 
 #[test]
-fn without_fsync_a_replica_stays_a_candidate_if_its_leader_can_commit_nothing() {
+fn without_fsync_a_crashed_replica_stays_electable_if_its_leader_cannot_commit_alone() {
     Scenario::default()
         .with(Feature::PageMode)
         .with(Feature::TwoReplicas)

@@ -7,7 +7,7 @@ use ottla_storage::testing::Faults;
 use ottla_types::BrokerId;
 
 #[test]
-fn a_leader_whose_disk_fails_sends_its_clients_to_the_next_one() {
+fn a_leader_whose_disk_fails_redirects_its_clients_to_the_new_leader() {
     let failing_syncs = Faults {
         fail_syncs: true,
         ..Faults::default()

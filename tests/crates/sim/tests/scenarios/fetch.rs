@@ -65,7 +65,7 @@ fn only_a_consumer_at_the_log_end_waits_for_min_bytes() {
 }
 
 #[test]
-fn a_fetch_that_has_read_thousands_of_partitions_in_vain_stops_waiting_for_min_bytes() {
+fn a_fetch_stops_waiting_for_min_bytes_after_thousands_of_partition_reads() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         let mut request = cluster.fetch_request(1, id, 0);
@@ -82,7 +82,7 @@ fn a_fetch_that_has_read_thousands_of_partitions_in_vain_stops_waiting_for_min_b
 }
 
 #[test]
-fn a_follower_learns_the_high_watermark_sooner_if_consumers_are_sent_to_it() {
+fn a_follower_learns_the_high_watermark_sooner_if_consumers_fetch_from_it() {
     for (scenario, within) in [(Scenario::default(), 20 * MS), (with_racks(), 5 * MS)] {
         let scenario = scenario.tune(|params| params.delay = (50, 100));
         scenario.run(|cluster| {
@@ -97,7 +97,7 @@ fn a_follower_learns_the_high_watermark_sooner_if_consumers_are_sent_to_it() {
 }
 
 #[test]
-fn a_follower_serves_its_range_and_leaves_the_rest_to_the_leader() {
+fn a_follower_serves_the_offsets_that_it_has_and_redirects_other_fetches_to_the_leader() {
     with_racks().run(|cluster| {
         let id = cluster.partition();
         assert_eq!(
@@ -141,7 +141,7 @@ fn a_follower_serves_its_range_and_leaves_the_rest_to_the_leader() {
 }
 
 #[test]
-fn a_follower_that_is_being_removed_sends_its_consumers_back() {
+fn a_follower_that_is_being_removed_redirects_its_consumers_to_the_leader() {
     with_racks().run(|cluster| {
         let id = cluster.partition();
         cluster.kill(3);
@@ -162,7 +162,7 @@ fn a_follower_that_is_being_removed_sends_its_consumers_back() {
 }
 
 #[test]
-fn a_follower_without_its_leader_sends_its_consumers_back() {
+fn a_follower_that_cannot_reach_its_leader_stops_serving_consumers() {
     with_racks().run(|cluster| {
         assert_eq!(
             source_for_rack_2(cluster),

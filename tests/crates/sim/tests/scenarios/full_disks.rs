@@ -88,7 +88,7 @@ pub(crate) fn bytes_to_begin_a_truncation(cluster: &mut Cluster, id: PartitionId
 /// Broker 1 falls behind the log start of broker 2 and removes its segments, but cannot create a new one.
 /// The next leader still has the removed records, so it does not ask for the restart again.
 #[test]
-fn a_follower_does_not_report_the_records_that_an_interrupted_restart_of_its_log_has_removed() {
+fn a_follower_does_not_report_records_that_an_interrupted_log_reset_has_removed() {
     Scenario::default()
         .with(Feature::MinIsrOne)
         .tune(|params| params.checkpoint_ms = 600_000)
@@ -128,7 +128,7 @@ fn a_follower_does_not_report_the_records_that_an_interrupted_restart_of_its_log
 }
 
 #[test]
-fn a_lack_of_descriptors_is_reported_for_as_long_as_it_lasts_although_nobody_retries() {
+fn a_lack_of_file_descriptors_is_reported_while_it_lasts_even_if_no_open_is_retried() {
     Scenario::default()
         .with(Feature::OneReplica)
         .run(|cluster| {

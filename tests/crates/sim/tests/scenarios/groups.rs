@@ -139,7 +139,7 @@ fn move_while_the_log_is_unsettled(cluster: &mut Cluster, member: &Joined) {
 }
 
 #[test]
-fn a_member_and_its_offsets_continue_after_a_failover() {
+fn a_group_member_and_its_offsets_survive_a_coordinator_failover() {
     with_coordinators().run(|cluster| {
         let member = join(cluster);
         commit(cluster, 1, 77, Some(&member)).unwrap();
@@ -158,7 +158,7 @@ fn a_member_and_its_offsets_continue_after_a_failover() {
 }
 
 #[test]
-fn a_commit_is_acknowledged_only_once_it_is_replicated() {
+fn an_offset_commit_is_acknowledged_only_once_it_is_replicated() {
     with_coordinators()
         .catches(Mutant::CommitBeforeReplication)
         .run(|cluster| {
@@ -187,7 +187,7 @@ fn a_member_that_misses_a_rebalance_loses_its_partitions() {
 }
 
 #[test]
-fn a_waiting_join_fails_when_the_coordinator_moves() {
+fn a_pending_join_group_request_fails_when_the_coordinator_moves() {
     with_coordinators().run(|cluster| {
         join(cluster);
         let mut waiting = cluster.send_to_groups(1, join_request(GROUP));
@@ -215,7 +215,7 @@ fn a_new_coordinator_serves_no_offsets_until_it_has_loaded() {
 }
 
 #[test]
-fn a_coordinator_that_is_cut_off_while_it_loads_confirms_no_heartbeat() {
+fn a_coordinator_that_is_isolated_while_it_loads_accepts_no_heartbeat() {
     with_coordinators().run(|cluster| {
         let member = join(cluster);
         move_while_the_log_is_unsettled(cluster, &member);
@@ -229,7 +229,7 @@ fn a_coordinator_that_is_cut_off_while_it_loads_confirms_no_heartbeat() {
 }
 
 #[test]
-fn a_deposed_coordinator_grants_nothing_from_its_old_state() {
+fn a_deposed_coordinator_completes_no_request_from_its_stale_state() {
     with_coordinators().run(|cluster| {
         let member = join(cluster);
         commit(cluster, 1, 5, Some(&member)).unwrap();
@@ -248,7 +248,7 @@ fn a_deposed_coordinator_grants_nothing_from_its_old_state() {
 }
 
 #[test]
-fn the_requests_at_an_isolated_coordinator_fail_together() {
+fn all_pending_requests_at_an_isolated_coordinator_fail_at_the_same_time() {
     with_coordinators().run(|cluster| {
         join(cluster);
         cluster.isolate(1);
@@ -318,7 +318,7 @@ fn an_empty_group_id_is_invalid_also_on_a_broker_that_is_not_its_coordinator() {
 }
 
 #[test]
-fn the_first_lookup_creates_the_offsets_topic_unless_brokers_or_controllers_are_missing() {
+fn find_coordinator_creates_the_offsets_topic_unless_brokers_or_controllers_are_missing() {
     Scenario::default().run(|cluster| {
         let find = |cluster: &mut Cluster, brokers_expected| {
             let config = GroupsConfig {

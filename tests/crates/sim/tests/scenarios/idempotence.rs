@@ -26,7 +26,7 @@ fn assert_retry_is_not_stored(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_retry_gets_the_original_offset_also_from_the_next_leader() {
+fn a_retried_batch_gets_its_original_offset_also_from_the_next_leader() {
     Scenario::default()
         .catches(Mutant::ProducersForgotten)
         .run(|cluster| {
@@ -47,7 +47,7 @@ fn a_retry_gets_the_original_offset_also_from_the_next_leader() {
 }
 
 #[test]
-fn a_batch_cannot_overtake_a_throttled_one() {
+fn a_producers_batch_cannot_overtake_an_earlier_one_that_was_throttled() {
     Scenario::default()
         .configure(|config| config.admission_entries_max = 1)
         .run(|cluster| {
@@ -108,7 +108,7 @@ fn a_batch_cannot_overtake_one_that_the_previous_leader_may_have_rejected() {
 }
 
 #[test]
-fn a_batch_cannot_overtake_one_that_was_rejected_below_the_min_isr() {
+fn a_batch_cannot_overtake_one_that_was_rejected_with_not_enough_replicas() {
     Scenario::default()
         .with(Feature::TwoReplicas)
         .run(|cluster| {
@@ -130,7 +130,7 @@ fn a_batch_cannot_overtake_one_that_was_rejected_below_the_min_isr() {
 }
 
 #[test]
-fn an_evicted_producer_does_not_count_as_a_new_one() {
+fn a_producer_whose_state_was_evicted_is_not_treated_as_a_new_producer() {
     Scenario::default()
         .with(Feature::ProducerLimit)
         .catches(Mutant::EvictedProducerAccepted)
@@ -190,7 +190,7 @@ fn every_replica_describes_the_producers_of_deleted_records() {
 }
 
 #[test]
-fn a_follower_that_missed_a_deleted_batch_learns_its_producer_even_if_it_stops_halfway() {
+fn a_follower_that_missed_a_deleted_batch_gets_its_producer_state_even_if_interrupted() {
     Scenario::default()
         .catches(Mutant::MissingProducersSnapshotted)
         .run(|cluster| {
@@ -209,7 +209,7 @@ fn a_follower_that_missed_a_deleted_batch_learns_its_producer_even_if_it_stops_h
 }
 
 #[test]
-fn a_follower_that_lost_a_deleted_batch_in_a_power_cut_learns_its_producer() {
+fn a_follower_that_lost_a_deleted_batch_in_a_power_loss_gets_its_producer_state() {
     Scenario::default()
         .with(Feature::PageMode)
         .repeat(3)
@@ -227,7 +227,7 @@ fn a_follower_that_lost_a_deleted_batch_in_a_power_cut_learns_its_producer() {
 }
 
 #[test]
-fn the_producers_of_a_deleted_segment_survive_a_power_cut() {
+fn the_producer_state_of_a_deleted_segment_survives_a_power_loss() {
     Scenario::default()
         .with(Feature::OneReplica)
         .repeat(4)
@@ -244,7 +244,7 @@ fn the_producers_of_a_deleted_segment_survive_a_power_cut() {
 }
 
 #[test]
-fn a_truncation_to_the_log_start_keeps_the_producers() {
+fn a_truncation_to_the_log_start_offset_keeps_the_producer_state() {
     Scenario::default()
         .tune(|params| params.lag_ms_max = 30_000)
         .run(|cluster| {
@@ -274,7 +274,7 @@ fn a_truncation_to_the_log_start_keeps_the_producers() {
 }
 
 #[test]
-fn a_segment_that_is_deleted_on_a_full_disk_leaves_a_trace_of_its_producers() {
+fn a_retry_is_not_stored_twice_after_its_segment_was_deleted_on_a_full_disk() {
     Scenario::default()
         .with(Feature::OneReplica)
         .with(Feature::SizeRetention)
@@ -299,7 +299,7 @@ fn a_segment_that_is_deleted_on_a_full_disk_leaves_a_trace_of_its_producers() {
 }
 
 #[test]
-fn an_imported_partition_does_not_take_the_retry_of_a_deleted_batch_for_a_new_one() {
+fn an_imported_partition_does_not_store_the_retry_of_a_deleted_batch_again() {
     Scenario::default()
         .catches(Mutant::DeletedBatchesCountAsImported)
         .catches(Mutant::ImportKeepsFullIsr)

@@ -101,7 +101,7 @@ fn a_deposed_leader_does_not_report_its_stale_log_end() {
 }
 
 #[test]
-fn a_leader_that_has_returned_confirms_only_the_batches_that_it_still_has() {
+fn a_re_elected_leader_acknowledges_only_the_pending_batches_that_it_still_has() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         let kept = cluster.send(1, batch(id, "kept"), Acks::All);

@@ -104,7 +104,7 @@ fn commit_unbeknown_to_followers(cluster: &mut Cluster, id: PartitionId) {
 }
 
 #[test]
-fn after_an_outage_a_follower_compares_even_the_records_above_its_high_watermark() {
+fn after_an_outage_a_follower_compares_its_uncommitted_records_with_the_leaders_log() {
     Scenario::default()
         .catches(Mutant::TailNotCompared)
         .run(|cluster| {
@@ -123,7 +123,7 @@ fn after_an_outage_a_follower_compares_even_the_records_above_its_high_watermark
 }
 
 #[test]
-fn a_follower_keeps_its_tail_although_a_recovered_quorum_has_forgotten_an_outage() {
+fn a_follower_saves_truncated_records_although_a_quorum_recovery_lost_track_of_an_outage() {
     Scenario::default().with(Feature::MinIsrOne).run(|cluster| {
         let id = cluster.partition();
         cluster.produce(id, "old");
@@ -143,7 +143,7 @@ fn a_follower_keeps_its_tail_although_a_recovered_quorum_has_forgotten_an_outage
 }
 
 #[test]
-fn a_replica_that_was_removed_before_it_compared_its_log_keeps_it_as_a_stray() {
+fn a_replica_removed_before_it_compared_its_log_with_the_leaders_keeps_the_log_as_a_stray() {
     Scenario::default().with(Feature::MinIsrOne).run(|cluster| {
         let id = cluster.partition();
         cluster.produce(id, "old");
@@ -178,7 +178,7 @@ fn a_recovered_quorum_compares_the_logs_instead_of_trusting_its_isr() {
 }
 
 #[test]
-fn a_recovered_quorum_compares_the_logs_that_it_last_saw_unmounted() {
+fn a_recovered_quorum_also_compares_the_logs_of_disks_that_it_last_saw_unmounted() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         cluster.produce(id, "old");
@@ -206,7 +206,7 @@ fn a_recovered_quorum_compares_the_logs_that_it_last_saw_unmounted() {
 }
 
 #[test]
-fn a_copy_of_a_running_broker_is_rejected() {
+fn a_clone_of_a_running_broker_is_rejected() {
     Scenario::default().run(|cluster| {
         cluster.inject(Fault::new(FaultKind::StartCopy, 1, 0));
         assert_eq!(cluster.count("a copy of a running broker was rejected"), 1);

@@ -28,7 +28,7 @@ fn all_offsets(cluster: &mut Cluster, broker: i32) -> Vec<i64> {
 }
 
 #[test]
-fn concurrent_commits_share_appends() {
+fn concurrent_offset_commits_are_written_in_shared_appends() {
     with_coordinators().run(|cluster| {
         let log = cluster.partition_of(OFFSETS_TOPIC);
         let commits = join_all(
@@ -41,7 +41,7 @@ fn concurrent_commits_share_appends() {
 }
 
 #[test]
-fn a_large_commit_spans_batches_and_one_with_an_oversized_record_is_rejected() {
+fn a_large_offset_commit_spans_batches_and_one_with_an_oversized_record_is_rejected() {
     // The coordinator's batches have at most 2,000 bytes.
     with_coordinators().run(|cluster| {
         let request = |offset, metadata_bytes| {
@@ -62,7 +62,7 @@ fn a_large_commit_spans_batches_and_one_with_an_oversized_record_is_rejected() {
 }
 
 #[test]
-fn a_repeated_partition_appears_once_in_a_response_and_its_last_offset_counts() {
+fn a_partition_listed_twice_in_an_offset_commit_gets_one_result_and_its_last_offset() {
     with_coordinators().run(|cluster| {
         let mut request = commit_request(0, 5, None);
         let again = commit_request(0, 7, None).topics.remove(0);
@@ -82,7 +82,7 @@ fn a_repeated_partition_appears_once_in_a_response_and_its_last_offset_counts() 
 }
 
 #[test]
-fn a_commit_that_timed_out_takes_effect_once_it_is_replicated_and_a_rejected_one_never() {
+fn an_offset_commit_that_timed_out_applies_once_replicated_but_a_rejected_one_never_does() {
     with_coordinators()
         .tune(|params| params.min_isr = 3)
         .run(|cluster| {
@@ -195,7 +195,7 @@ fn a_coordinator_skips_intact_batches_that_it_cannot_decode() {
 }
 
 #[test]
-fn a_restarted_coordinator_begins_at_its_checkpoint() {
+fn a_restarted_coordinator_loads_its_checkpoint_instead_of_the_whole_log() {
     with_coordinators().run(|cluster| {
         let log = cluster.partition_of(OFFSETS_TOPIC);
         // Each replay of this record is logged.
@@ -215,7 +215,7 @@ fn a_restarted_coordinator_begins_at_its_checkpoint() {
 }
 
 #[test]
-fn a_checkpoint_of_records_that_an_unclean_election_has_replaced_is_discarded() {
+fn a_coordinator_checkpoint_is_discarded_if_an_unclean_election_replaced_its_records() {
     with_coordinators().with(Feature::MinIsrOne).run(|cluster| {
         let log = cluster.partition_of(OFFSETS_TOPIC);
         cluster.kill(2);
@@ -242,7 +242,7 @@ fn a_checkpoint_of_records_that_an_unclean_election_has_replaced_is_discarded() 
 }
 
 #[test]
-fn a_standby_that_has_missed_an_expired_tombstone_forgets_the_deleted_offset() {
+fn a_standby_coordinator_that_missed_an_expired_tombstone_still_drops_the_deleted_offset() {
     for keep_away in [Cluster::isolate, Cluster::stop] {
         with_coordinators()
             .with(Feature::Compaction)

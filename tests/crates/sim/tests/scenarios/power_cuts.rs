@@ -21,7 +21,7 @@ pub(crate) fn single_node() -> Scenario {
 }
 
 #[test]
-fn a_record_that_only_the_journal_has_synced_survives() {
+fn a_record_that_is_synced_only_in_the_journal_survives_a_power_loss() {
     single_node()
         .repeat(4)
         .catches(Mutant::JournalNotSynced)
@@ -37,7 +37,7 @@ fn a_record_that_only_the_journal_has_synced_survives() {
 
 /// On btrfs, the sync of the journal does not make the new segment's directory entry durable.
 #[test]
-fn a_record_survives_although_the_power_cut_undoes_the_roll_of_its_segment() {
+fn a_record_survives_although_a_power_loss_undoes_the_roll_of_its_segment() {
     single_node()
         .repeat(4)
         .catches(Mutant::RolledSegmentNotReplayed)
@@ -54,7 +54,7 @@ fn a_record_survives_although_the_power_cut_undoes_the_roll_of_its_segment() {
 }
 
 #[test]
-fn the_record_of_a_quiet_partition_survives_the_reuse_of_its_journal_file() {
+fn a_record_of_an_idle_partition_survives_the_reuse_of_its_journal_file() {
     single_node()
         .tune(|params| params.segment_bytes = 1 << 20)
         .repeat(4)
@@ -72,7 +72,7 @@ fn the_record_of_a_quiet_partition_survives_the_reuse_of_its_journal_file() {
 }
 
 #[test]
-fn a_sync_that_overtakes_an_earlier_one_acknowledges_nothing() {
+fn a_journal_sync_that_completes_before_an_earlier_one_acknowledges_nothing() {
     single_node()
         .tune(|params| params.segment_bytes = 1 << 20)
         .repeat(4)
@@ -94,7 +94,7 @@ fn a_sync_that_overtakes_an_earlier_one_acknowledges_nothing() {
 }
 
 #[test]
-fn a_torn_batch_is_removed() {
+fn a_partly_written_batch_is_removed_after_a_power_loss() {
     single_node()
         .tune(|params| params.segment_bytes = 1 << 20)
         .configure(|config| config.flush_window_bytes_min = 1 << 20)
@@ -117,7 +117,7 @@ fn a_torn_batch_is_removed() {
 }
 
 #[test]
-fn without_fsync_a_high_watermark_from_before_a_power_cut_covers_no_later_record() {
+fn without_fsync_a_high_watermark_saved_before_a_power_loss_does_not_commit_newer_records() {
     Scenario::default()
         .with(Feature::PageMode)
         .with(Feature::TwoReplicas)

@@ -30,7 +30,7 @@ fn a_mirror_notices_that_its_source_has_replaced_copied_records() {
 }
 
 #[test]
-fn a_mirror_compares_what_its_source_has_compacted_during_a_backlog() {
+fn a_mirror_verifies_records_that_its_source_compacted_while_the_mirror_lagged() {
     recovery(Recovery::PlannedPromotion)
         .with(Feature::Compaction)
         .with(Recovery::Backlog)
@@ -49,7 +49,7 @@ fn a_mirror_compares_what_its_source_has_compacted_during_a_backlog() {
 }
 
 #[test]
-fn a_mirror_imports_the_offsets_of_a_topic_that_is_selected_later() {
+fn a_mirror_imports_the_group_offsets_of_a_topic_that_is_added_to_it_later() {
     recovery(Recovery::PlannedPromotion)
         .with(Recovery::SelectTopic)
         .tune(|params| params.delay = (5 * MS, 15 * MS))
@@ -60,7 +60,7 @@ fn a_mirror_imports_the_offsets_of_a_topic_that_is_selected_later() {
 }
 
 #[test]
-fn a_stuck_topic_holds_up_only_the_partitions_that_share_its_transactions() {
+fn a_stuck_mirror_topic_delays_only_the_partitions_that_share_its_transactions() {
     recovery(Recovery::ForcedPromotion)
         .with(Recovery::StuckTopic)
         .catches(Mutant::OnePartitionHoldsAll)
@@ -69,14 +69,14 @@ fn a_stuck_topic_holds_up_only_the_partitions_that_share_its_transactions() {
 }
 
 #[test]
-fn a_forced_promotion_moves_share_groups_back_to_the_cut() {
+fn a_forced_promotion_rewinds_share_groups_to_the_truncated_log_end() {
     recovery(Recovery::ForcedPromotion)
         .catches(Mutant::ShareGroupNotMovedBack)
         .run_recoveries();
 }
 
 #[test]
-fn a_restored_standby_can_be_promoted_by_force() {
+fn a_mirror_cluster_restored_from_a_backup_can_be_promoted_by_force() {
     recovery(Recovery::ForcedPromotion)
         .with(Recovery::RestoreStandby)
         .catches(Mutant::RestoreDropsCut)
@@ -84,7 +84,7 @@ fn a_restored_standby_can_be_promoted_by_force() {
 }
 
 #[test]
-fn a_damaged_object_is_uploaded_again_and_a_restore_holds_retention() {
+fn a_damaged_object_is_uploaded_again_and_retention_is_paused_after_a_restore() {
     recovery(Recovery::RestoreCluster)
         .with(Recovery::DamagedObject)
         .catches(Mutant::ObjectsNotAudited)
@@ -129,7 +129,7 @@ fn place_coordinator(cluster: &mut Cluster, replicas: &[i32]) -> PartitionId {
 }
 
 #[test]
-fn a_forced_promotion_that_meets_full_disks_truncates_once_they_have_space() {
+fn a_forced_promotion_on_full_disks_truncates_the_logs_once_there_is_space() {
     for full in [&[3][..], &[1, 2, 3]] {
         // A truncation would free the space that is reserved for a tail.
         let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
@@ -156,7 +156,7 @@ fn a_forced_promotion_that_meets_full_disks_truncates_once_they_have_space() {
 }
 
 #[test]
-fn a_forced_promotion_waits_to_move_back_a_group_whose_coordinator_is_down() {
+fn a_forced_promotion_waits_to_rewind_a_group_whose_coordinator_is_down() {
     Scenario::default().run_on_standby(|cluster| {
         let cut = cut_of(cluster, cluster.partition()).get();
         place_coordinator(cluster, &[3]);
@@ -172,7 +172,7 @@ fn a_forced_promotion_waits_to_move_back_a_group_whose_coordinator_is_down() {
 }
 
 #[test]
-fn a_failed_reset_does_not_put_a_share_group_beyond_the_cut_of_a_forced_promotion() {
+fn a_failed_offset_reset_leaves_no_share_group_past_the_log_end_after_a_forced_promotion() {
     Scenario::default().run_on_standby(|cluster| {
         let id = cluster.partition();
         let cut = cut_of(cluster, id);
@@ -209,7 +209,7 @@ fn a_failed_reset_does_not_put_a_share_group_beyond_the_cut_of_a_forced_promotio
 }
 
 #[test]
-fn no_offset_expires_while_a_restored_cluster_holds_retention() {
+fn no_committed_offset_expires_while_retention_is_paused_after_a_restore() {
     Scenario::default()
         .tune(|params| params.groups.as_mut().unwrap().retention_ms = 500)
         .run_on_restored(|cluster| {
@@ -244,7 +244,7 @@ fn a_recovered_quorum_that_has_missed_the_end_of_a_restore_keeps_the_later_recor
 }
 
 #[test]
-fn a_log_that_was_removed_while_a_restore_is_in_doubt_does_not_pass_for_a_complete_one() {
+fn a_removed_log_is_re_replicated_if_a_recovered_quorum_cannot_tell_that_a_restore_ended() {
     Scenario::default().run_on_restored(|cluster| {
         let id = cluster.partition_of("fragile");
         cluster.detach_controller();

@@ -86,7 +86,7 @@ fn a_delayed_isr_change_does_not_add_a_broker_that_was_wiped_meanwhile() {
 }
 
 #[test]
-fn below_the_min_isr_of_the_config_file_nothing_is_committed_and_reads_continue() {
+fn below_min_insync_replicas_from_the_config_file_nothing_is_committed_but_reads_continue() {
     Scenario::default()
         .with(Feature::MinIsrInFile)
         .catches(Mutant::FileMinIsrIgnored)
@@ -112,7 +112,7 @@ fn below_the_min_isr_of_the_config_file_nothing_is_committed_and_reads_continue(
 }
 
 #[test]
-fn a_follower_without_fsync_syncs_for_a_leader_with_fsync() {
+fn a_follower_configured_without_fsync_still_syncs_if_its_leader_requires_fsync() {
     Scenario::default().run(|cluster| {
         let id = cluster.create_topic("mixed", &[1, 2]);
         cluster.produce(id, "first");

@@ -48,7 +48,7 @@ fn a_recreated_topic_starts_empty() {
 }
 
 #[test]
-fn a_partition_gets_its_files_with_its_first_record_also_after_restarts() {
+fn a_partitions_files_are_created_with_its_first_record_also_after_restarts() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         assert!(cluster.consume(id).is_empty());
@@ -69,7 +69,7 @@ fn a_partition_gets_its_files_with_its_first_record_also_after_restarts() {
 }
 
 #[test]
-fn retention_waits_for_the_config_of_the_topic() {
+fn retention_deletes_nothing_until_the_broker_knows_the_topics_config() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         cluster.produce_many(id, 10);
@@ -104,7 +104,7 @@ fn a_clock_that_is_a_month_ahead_at_startup_expires_nothing() {
 }
 
 #[test]
-fn a_log_that_cannot_be_opened_stops_no_other_and_leaves_no_clean_marker() {
+fn a_log_that_cannot_be_opened_affects_no_other_and_prevents_the_clean_shutdown_marker() {
     Scenario::default()
         .with(Feature::OneReplica)
         .run(|cluster| {
@@ -176,7 +176,7 @@ fn a_replica_whose_log_cannot_be_opened_is_not_elected() {
 }
 
 #[test]
-fn the_saved_high_watermarks_forget_a_deleted_partition() {
+fn the_high_watermark_checkpoint_drops_a_deleted_partition() {
     Scenario::default()
         .tune(|params| params.checkpoint_ms = 3_000)
         .under_load()

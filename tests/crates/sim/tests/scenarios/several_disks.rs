@@ -86,7 +86,7 @@ fn logs_are_found_whatever_the_order_of_the_disks() {
 }
 
 #[test]
-fn a_failed_disk_is_replaced_by_the_other_and_loses_when_it_returns() {
+fn replicas_of_a_failed_disk_are_rebuilt_on_another_and_the_old_copies_become_strays() {
     two_disks().run(|cluster| {
         let healthy = create_on(cluster, 0, "healthy", &[1, 2]);
         let shared = create_on(cluster, 1, "shared", &[1, 2]);
@@ -114,7 +114,7 @@ fn a_failed_disk_is_replaced_by_the_other_and_loses_when_it_returns() {
 }
 
 #[test]
-fn a_dropped_empty_or_unreadable_directory_makes_no_empty_leader() {
+fn a_removed_empty_or_unreadable_log_directory_never_yields_a_leader_with_an_empty_log() {
     two_disks().run(|cluster| {
         let healthy = create_on(cluster, 0, "healthy", &[1]);
         let shared = create_on(cluster, 1, "shared", &[1, 2]);
@@ -152,7 +152,7 @@ fn a_dropped_empty_or_unreadable_directory_makes_no_empty_leader() {
 }
 
 #[test]
-fn a_full_disk_gives_up_only_its_own_leaderships() {
+fn a_broker_with_one_full_disk_gives_up_only_the_leaderships_on_that_disk() {
     two_disks().run(|cluster| {
         let healthy = create_on(cluster, 0, "healthy", &[1, 2]);
         let full = create_on(cluster, 1, "full", &[1, 2]);
@@ -169,7 +169,7 @@ fn a_full_disk_gives_up_only_its_own_leaderships() {
 }
 
 #[test]
-fn a_directory_that_returns_next_to_its_empty_replacement_keeps_its_logs() {
+fn a_log_directory_that_returns_after_an_empty_one_replaced_it_keeps_its_logs() {
     Scenario::default()
         .with(Feature::OneReplica)
         .run(|cluster| {
@@ -189,7 +189,7 @@ fn a_directory_that_returns_next_to_its_empty_replacement_keeps_its_logs() {
 }
 
 #[test]
-fn a_deleted_log_whose_disk_missed_the_undelete_becomes_a_stray() {
+fn a_soft_deleted_log_whose_disk_was_missing_during_the_undelete_becomes_a_stray() {
     two_disks().run(|cluster| {
         let id = create_on(cluster, 1, "back", &[2, 1]);
         cluster.soft_delete_topic(id);
@@ -205,7 +205,7 @@ fn a_deleted_log_whose_disk_missed_the_undelete_becomes_a_stray() {
 }
 
 #[test]
-fn an_operator_removes_a_copy_that_a_recovered_quorum_cannot_judge() {
+fn after_a_quorum_recovery_an_operator_must_remove_the_outdated_one_of_two_log_copies() {
     two_disks().run(|cluster| {
         let id = create_on(cluster, 1, "rebuilt", &[2, 1]);
         cluster.detach_controller();

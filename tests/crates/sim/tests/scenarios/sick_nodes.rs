@@ -11,7 +11,7 @@ fn combined() -> Scenario {
 }
 
 #[test]
-fn a_node_with_slow_syncs_is_demoted_and_then_costs_no_latency() {
+fn a_node_with_slow_syncs_is_demoted_and_then_adds_no_produce_latency() {
     combined().run(|cluster| {
         cluster.run_for(3 * SECOND);
         cluster.inject(Fault::new(FaultKind::SlowSyncs, 1, 13 * SECOND));
@@ -25,7 +25,7 @@ fn a_node_with_slow_syncs_is_demoted_and_then_costs_no_latency() {
 }
 
 #[test]
-fn nobody_is_demoted_if_all_disks_are_slow() {
+fn no_broker_is_demoted_if_all_disks_are_slow() {
     combined()
         .catches(Mutant::SlowWithoutComparison)
         .run(|cluster| {
@@ -41,7 +41,7 @@ fn nobody_is_demoted_if_all_disks_are_slow() {
 }
 
 #[test]
-fn a_demoted_follower_stays_in_the_isr_if_too_few_would_remain() {
+fn a_demoted_follower_stays_in_the_isr_if_too_few_replicas_would_remain() {
     Scenario::default()
         .with(Feature::TwoReplicas)
         .under_load()
@@ -57,7 +57,7 @@ fn a_demoted_follower_stays_in_the_isr_if_too_few_would_remain() {
 }
 
 #[test]
-fn a_stuck_leader_does_not_give_way_to_a_replica_that_is_not_eligible() {
+fn a_leader_with_a_hung_disk_does_not_hand_over_to_a_replica_that_lacks_records() {
     Scenario::default()
         .with(Feature::TwoReplicas)
         .with(Feature::MinIsrOne)
@@ -75,7 +75,7 @@ fn a_stuck_leader_does_not_give_way_to_a_replica_that_is_not_eligible() {
 }
 
 #[test]
-fn a_controller_that_no_other_broker_can_call_resigns_instead_of_fencing_them() {
+fn a_controller_that_no_other_broker_can_reach_resigns_instead_of_fencing_them() {
     Scenario::default()
         .with(Feature::Combined)
         .catches(Mutant::ControllerNeverResigns)

@@ -25,7 +25,7 @@ fn produce_to_tail(cluster: &mut Cluster, id: PartitionId) {
 }
 
 #[test]
-fn a_tail_is_readable_at_once_and_in_its_file_within_a_second() {
+fn appends_buffered_in_memory_are_readable_at_once_and_written_within_a_second() {
     single_node().run(|cluster| {
         let id = cluster.partition();
         produce_to_tail(cluster, id);
@@ -36,7 +36,7 @@ fn a_tail_is_readable_at_once_and_in_its_file_within_a_second() {
 }
 
 #[test]
-fn a_killed_broker_restores_its_tail_from_the_journal() {
+fn a_killed_broker_restores_its_buffered_appends_from_the_journal() {
     single_node().run(|cluster| {
         let id = cluster.partition();
         produce_to_tail(cluster, id);
@@ -48,7 +48,7 @@ fn a_killed_broker_restores_its_tail_from_the_journal() {
 }
 
 #[test]
-fn a_tail_survives_the_reuse_of_its_journal_file() {
+fn buffered_appends_survive_the_reuse_of_their_journal_file() {
     single_node()
         .tune(|params| params.segment_bytes = 1 << 20)
         .configure(|config| config.journal.file_bytes = 8 << 10)
@@ -82,7 +82,7 @@ fn a_record_with_acks_1_survives_a_kill_before_its_sync() {
 }
 
 #[test]
-fn a_tail_is_written_although_the_disk_has_filled_up() {
+fn buffered_appends_are_written_to_their_segment_although_the_disk_has_filled_up() {
     single_node()
         .catches(Mutant::TailWithoutReservation)
         .run(|cluster| {
@@ -94,7 +94,7 @@ fn a_tail_is_written_although_the_disk_has_filled_up() {
 }
 
 #[test]
-fn an_undeleted_topic_has_its_tail() {
+fn an_undeleted_topic_has_the_appends_that_were_buffered_at_its_deletion() {
     single_node().run(|cluster| {
         let id = cluster.partition();
         produce_to_tail(cluster, id);
@@ -106,7 +106,7 @@ fn an_undeleted_topic_has_its_tail() {
 
 /// The follower believes that the leader waits for fsync, as just after a change of `flush.messages`.
 #[test]
-fn a_leader_without_fsync_does_not_count_the_tail_of_a_follower() {
+fn a_leader_without_fsync_does_not_count_appends_that_a_follower_has_only_in_memory() {
     Scenario::default()
         .with(Feature::PageMode)
         .catches(Mutant::FollowerReportsTail)
@@ -133,7 +133,7 @@ fn a_leader_without_fsync_does_not_count_the_tail_of_a_follower() {
 
 /// The simulated disk fails a call from a network thread, where it would stop every connection (ADR 69).
 #[test]
-fn acknowledgements_are_counted_without_a_call_to_the_disk() {
+fn follower_acknowledgements_are_processed_without_disk_io_on_a_network_thread() {
     Scenario::default()
         .catches(Mutant::AckWritesTail)
         .run(|cluster| {

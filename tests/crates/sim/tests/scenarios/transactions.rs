@@ -67,7 +67,7 @@ fn read_committed(cluster: &Cluster, broker: i32) -> FetchRequest {
 }
 
 #[test]
-fn late_batches_and_markers_do_not_touch_the_next_transaction() {
+fn delayed_batches_and_markers_do_not_affect_the_next_transaction() {
     use AppendCondition::{Added, Verified};
     use ProduceError::{
         CoordinatorFenced, InvalidProducerEpoch, InvalidTxnState, OutOfOrderSequence,
@@ -111,7 +111,7 @@ fn late_batches_and_markers_do_not_touch_the_next_transaction() {
 }
 
 #[test]
-fn a_marker_wakes_the_consumers_of_the_leader_and_of_a_follower_once_it_is_replicated() {
+fn a_replicated_transaction_marker_wakes_waiting_fetches_on_the_leader_and_a_follower() {
     Scenario::default().run(|cluster| {
         let id = cluster.partition();
         expect(cluster, [(data(id, 0, 0, AppendCondition::Added), Ok(0))]);
@@ -135,7 +135,7 @@ fn a_marker_wakes_the_consumers_of_the_leader_and_of_a_follower_once_it_is_repli
 }
 
 #[test]
-fn a_restarted_or_promoted_replica_knows_the_transactions_and_refuses_an_old_marker() {
+fn a_restarted_or_newly_elected_replica_knows_the_transactions_and_rejects_an_old_marker() {
     for broker in [1, 2] {
         Scenario::default()
             .catches(Mutant::AbortedIndexNotRebuilt)
@@ -184,7 +184,7 @@ fn coordinator_records_of_another_leader_epoch_are_rejected() {
 }
 
 #[test]
-fn copy_jobs_and_last_stable_offsets_survive_a_crash_of_all_brokers() {
+fn exactly_once_copy_jobs_and_last_stable_offsets_survive_a_crash_of_all_brokers() {
     Scenario::default()
         .with(Feature::Transactions)
         .run(|cluster| {
@@ -197,7 +197,7 @@ fn copy_jobs_and_last_stable_offsets_survive_a_crash_of_all_brokers() {
 }
 
 #[test]
-fn no_marker_is_written_before_its_decision_is_committed() {
+fn no_transaction_marker_is_written_before_the_outcome_is_committed_to_the_state_topic() {
     Scenario::default()
         .with(Feature::Transactions)
         .catches(Mutant::MarkerBeforeDecision)
@@ -210,7 +210,7 @@ fn no_marker_is_written_before_its_decision_is_committed() {
 }
 
 #[test]
-fn a_late_end_of_a_transaction_does_not_end_the_next_one() {
+fn a_delayed_end_txn_request_does_not_end_the_next_transaction() {
     Scenario::default()
         .with(Feature::Transactions)
         .tune(|params| {

@@ -52,7 +52,7 @@ fn a_follower_keeps_the_committed_records_above_its_own_high_watermark() {
 
 /// The example of KIP-279.
 #[test]
-fn a_follower_removes_an_epoch_that_its_leader_never_saw() {
+fn a_follower_truncates_a_leader_epoch_that_its_leader_never_saw() {
     Scenario::default()
         .catches(Mutant::UnknownEpochMatches)
         .run(|cluster| {
@@ -71,7 +71,7 @@ fn a_follower_removes_an_epoch_that_its_leader_never_saw() {
 }
 
 #[test]
-fn the_journal_does_not_bring_back_truncated_records_after_a_power_cut() {
+fn the_journal_does_not_bring_back_truncated_records_after_a_power_loss() {
     Scenario::default()
         .repeat(3)
         .catches(Mutant::TruncatedBatchesReplayed)

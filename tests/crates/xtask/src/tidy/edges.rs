@@ -453,7 +453,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_goes_from_the_bottom_up() {
+    fn the_dependency_table_lists_every_crate_after_the_crates_that_it_may_use() {
         for (position, (name, allowed)) in EDGES.iter().enumerate() {
             for used in *allowed {
                 let below = EDGES[..position]
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_edge_is_found() {
+    fn a_forbidden_dependency_between_crates_is_reported() {
         assert!(check_edge("ottla-broker", "ottla-controller", &["types"], false).is_some());
         assert!(check_edge("ottla-broker", "ottla-types", &["types"], false).is_none());
         assert!(check_edge("ottla-storage", "tokio", &["types"], false).is_some());

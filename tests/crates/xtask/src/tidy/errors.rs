@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_of_text_is_rejected_as_an_error() {
+    fn every_kind_of_string_is_rejected_as_an_error_type() {
         for source in [
             "fn f() -> Result<(), String> {}",
             "fn f() -> Result<\nBTreeMap<A, B>,\n&'static str,\n> {}",
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn text_as_a_value_and_test_code_are_accepted() {
+    fn strings_are_accepted_as_success_values_and_as_errors_in_test_code() {
         for source in [
             "fn f() -> Result<String, Failure> {}",
             "fn f() -> io::Result<BTreeMap<u8, String>> {}",

@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_parent_defines_belongs_to_no_sibling() {
+    fn importing_an_item_of_the_parent_module_is_no_dependency_on_a_sibling() {
         for source in ["use super::Shared;", "use crate::log::Shared;"] {
             assert_eq!(nested_cycle(source), None, "{source}");
         }

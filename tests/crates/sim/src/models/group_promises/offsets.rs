@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledged_offsets_are_stored_and_found_again() {
+    fn acknowledged_offset_commits_must_be_stored_and_returned_by_later_fetches() {
         let start = GroupPosition::default();
         assert_eq!(
             ids(|g, f| g.committed("g", start, (0, 5), f)),
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_are_not_removed_too_soon() {
+    fn committed_offsets_must_not_expire_before_their_retention_time() {
         let removed = |now_ms, acknowledged| {
             ids(|g, f| {
                 g.offset_logged("g", 0, topic('Q'), 5);
