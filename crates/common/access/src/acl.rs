@@ -25,7 +25,7 @@ macro_rules! coded_enum {
                 match self { $($name::$variant => $code,)* }
             }
 
-            /// Returns the value with this wire code. `ANY` and `UNKNOWN` are not values.
+            /// Returns the value with this wire code, or `None` for Kafka's `ANY` and `UNKNOWN`.
             pub const fn from_code(code: i8) -> Option<$name> {
                 match code { $($code => Some($name::$variant),)* _ => None }
             }
@@ -274,7 +274,8 @@ pub enum AclError {
     MalformedRange,
 }
 
-/// A text that names no resource type, pattern type, operation or permission.
+/// The error for a string that is not the name of a resource type, pattern type, operation or
+/// permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected one of {}", .expected.join(", "))]
 pub struct UnknownName {

@@ -36,7 +36,7 @@ impl Acls {
         self.len == 0
     }
 
-    /// Iterates over all ACLs. Those of one resource pattern are adjacent.
+    /// Iterates over all ACLs, grouped by resource pattern.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         let patterns = self.index.values().flat_map(|names| names.values());
         patterns.flat_map(|pattern| pattern.values().flatten())
@@ -120,10 +120,12 @@ impl Acls {
     }
 }
 
-/// Returns the longest pattern that is a prefix of `name`, and shortens `name` to exclude it.
+/// Returns the ACLs of the longest prefixed pattern that matches `name`. Shortens `name`, so that
+/// the next call finds the next shorter prefix.
 fn next_prefix<'a>(prefixes: &'a ByName, name: &mut &str) -> Option<&'a ByPrincipal> {
     while !name.is_empty() {
-        // Any stored prefix of `name` is also a prefix of the greatest key up to `name`.
+        // Find the last key that sorts at or before `name`. Every stored prefix of `name` is also a
+        // prefix of that key, so the search can continue with the part that the two have in common.
         let (key, pattern) = prefixes
             .range::<str, _>((Unbounded, Included(*name)))
             .next_back()?;

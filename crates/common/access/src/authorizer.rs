@@ -10,7 +10,7 @@ use crate::{
 /// The ACL principal that matches every client, including anonymous ones.
 const EVERYONE: &str = "User:*";
 
-/// The start of the names under which a mirror keeps the topics of the source's coordinators. They hold
+/// The name prefix of a mirror's copies of the source cluster's internal topics. These copies hold
 /// the offsets of all groups, so the ACLs of `__consumer_offsets` apply to them.
 pub const MIRROR_TOPIC_PREFIX: &str = "__mirror.";
 
@@ -107,7 +107,8 @@ impl Authorizer {
             self.authorize(acls, subject, operation, Resource { kind, name })
                 .is_allowed()
         };
-        // A name that ends in a noncharacter stands for the names that no longer pattern covers.
+        // To test a prefix, authorize a made-up name: the prefix followed by `char::MAX`. That name
+        // matches the prefix, but no ACL with a longer prefix or a literal name.
         let allows_prefix = |prefix: &str| allows(&format!("{prefix}{}", char::MAX));
         let mut own = acls.iter().filter(|acl| {
             acl.resource_type == kind
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deny_overrides_allows_but_implies_nothing_and_spares_super_users() {
+    fn a_deny_overrides_allows_implies_no_other_operation_and_does_not_affect_super_users() {
         let rules = [
             "allow alice * all literal orders",
             "deny * * read prefixed o",
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn any_acl_on_a_resource_ends_open_access() {
+    fn allow_everyone_if_no_acl_found_does_not_apply_to_a_resource_with_any_acl() {
         let open = Authorizer {
             allow_if_no_acl: true,
             ..Authorizer::default()
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn open_access_excludes_cluster_action() {
+    fn allow_everyone_if_no_acl_found_does_not_grant_cluster_action() {
         let open = Authorizer {
             allow_if_no_acl: true,
             ..Authorizer::default()

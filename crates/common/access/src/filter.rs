@@ -16,7 +16,7 @@ pub struct AclFilter {
     pub principal: Option<String>,
     /// The ACL's host, compared literally.
     pub host: Option<String>,
-    /// The ACL's operation. [`Operation::All`] selects only ACLs that name it.
+    /// The ACL's operation. [`Operation::All`] is no wildcard here: it selects only ACLs for `ALL`.
     pub operation: Option<Operation>,
     pub permission: Option<Permission>,
 }

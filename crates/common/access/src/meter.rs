@@ -1,5 +1,5 @@
-//! Measures usage against a rate limit and computes throttle times, for quotas and for the pacing of
-//! background work.
+//! Measures usage against a rate limit and computes throttle times, for quotas and for the pacing
+//! of background work.
 //!
 //! Usage adds to a debt that drains at the permitted rate. A client is delayed by the time that its
 //! debt exceeds the burst allowance. The allowance shrinks while the debt lasts, so a burst is
@@ -10,12 +10,13 @@ use std::time::Duration;
 /// The longest throttle time that the Kafka protocol can express.
 const DELAY_MAX: Duration = Duration::from_millis((1 << 31) - 1);
 
-/// The usage that is tolerated without delay, as a time at the permitted rate.
+/// How much a client may use without being throttled, as a time at the permitted rate. For example,
+/// 10 s with a quota of 1 MB/s allows a burst of 10 MB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Burst {
-    /// The allowance of a client that has no debt.
+    /// The burst allowance of a client that has been idle.
     pub initial: Duration,
-    /// The allowance of a client that is continuously in debt.
+    /// The burst allowance that remains for a client that continuously uses its whole quota.
     pub sustained: Duration,
 }
 
@@ -32,18 +33,18 @@ impl Burst {
 /// The recent usage of one rate limit. Times are measured from any fixed origin.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RateMeter {
-    /// Usage that had not drained at `updated`.
+    /// The usage that the permitted rate had not yet paid off at the time `updated`.
     debt: f64,
     rate: f64,
     updated: Duration,
     in_debt_since: Duration,
-    /// When the debt would drain if nothing were refunded. A client whose fetch was withheld
-    /// returns before this time, and must not get a new burst.
+    /// When the debt would reach zero, ignoring refunds. A throttled fetch returns no records and
+    /// is refunded, but its client must not count as idle and so get a new burst allowance.
     idle_at: Duration,
 }
 
 impl RateMeter {
-    /// Creates a meter that counts earlier usage as if it happened at `start`.
+    /// Creates a meter that treats any usage recorded before `start` as if it happened at `start`.
     pub fn starting_at(start: Duration) -> RateMeter {
         RateMeter {
             updated: start,
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_greedy_client_averages_its_quota_including_the_burst() {
+    fn a_client_that_always_exceeds_its_quota_averages_the_quota_including_its_burst() {
         for request in [1e3, 16e3, 500e3] {
             let mut meter = RateMeter::default();
             let mut now = Duration::ZERO;
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_withheld_fetches_earns_no_new_burst() {
+    fn a_client_gets_no_new_burst_allowance_while_its_fetches_are_throttled() {
         let mut meter = RateMeter::default();
         let mut now = Duration::ZERO;
         for _ in 0..30 {
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn paced_work_waits_for_its_usage_and_saves_no_idle_time() {
+    fn rate_limited_background_work_waits_for_its_usage_and_gets_no_credit_for_idle_time() {
         let seconds = Duration::from_secs;
         let mut meter = RateMeter::starting_at(seconds(10));
         meter.record(seconds(8), 100.0, 300.0);
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn raising_the_limit_shortens_the_delay() {
+    fn raising_the_rate_limit_shortens_the_throttle_time() {
         let mut meter = RateMeter::default();
         meter.record(Duration::ZERO, f64::MIN_POSITIVE, 1e6);
         assert_eq!(meter.delay(BURST), DELAY_MAX);

@@ -84,9 +84,10 @@ impl QuotaValue {
 /// The user or client id part of a quota entity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum EntityName {
-    /// The entity has no such part, so all names share the quota.
+    /// The entity does not have this part. For example, without a client id part, all client ids of
+    /// a user share one quota.
     Absent,
-    /// Each name without a quota of its own gets this quota separately.
+    /// Kafka's `<default>`: each user or client id without its own quota gets this one separately.
     Default,
     Named(Arc<str>),
 }
@@ -110,7 +111,7 @@ impl QuotaEntity {
     /// The inverse of [`QuotaEntity::components`].
     ///
     /// # Errors
-    /// The parts name no entity.
+    /// Fails if `parts` is empty, or has an unknown or repeated entity type or an invalid name.
     pub fn from_components(parts: &[(&str, Option<&str>)]) -> Result<QuotaEntity, QuotaError> {
         if parts.is_empty() {
             return Err(QuotaError::EmptyEntity);
@@ -280,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_most_specific_entity_decides_each_kind() {
+    fn each_kind_of_quota_comes_from_the_most_specific_entity_that_sets_it() {
         let name = |text: &str| match text {
             "-" => EntityName::Absent,
             "*" => EntityName::Default,
@@ -311,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_values_are_rejected() {
+    fn invalid_quota_values_are_rejected() {
         for value in [0.0, -1.0, 1.5, 1e30, f64::NAN, f64::INFINITY] {
             assert!(QuotaKind::Fetch.value(value).is_err(), "{value}");
         }

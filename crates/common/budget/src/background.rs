@@ -4,11 +4,12 @@ use std::sync::LazyLock;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// The stack of threads that parse a tenant's input. In a build without optimization, compiling a
-/// regular expression within the parser's own limits has overflowed 4 MiB.
+/// The stack size of threads that parse client input. In a debug build, compiling a regular
+/// expression within the parser's own limits has overflowed a stack of 4 MiB.
 pub const STACK_BYTES: usize = 16 << 20;
 
-/// Process-wide, because a thread cannot get its priority back.
+/// The pool of low-priority threads. They are separate from all other pools, because an
+/// unprivileged thread that has lowered its priority cannot raise it again.
 static POOL: LazyLock<Runtime> = LazyLock::new(|| {
     Builder::new_current_thread()
         .thread_name("ottla-background")
@@ -22,8 +23,9 @@ static POOL: LazyLock<Runtime> = LazyLock::new(|| {
         .expect("a runtime without drivers opens nothing")
 });
 
-/// Returns a handle whose blocking threads yield the CPU to the network and shard threads. It runs
-/// no async tasks, and the caller bounds its jobs with a [`crate::Budget`].
+/// Returns a runtime for `spawn_blocking` whose threads have a lower CPU priority than the network
+/// and shard threads. It runs no async tasks. The caller must limit its number of jobs with a
+/// [`crate::Budget`].
 pub fn background() -> &'static Handle {
     POOL.handle()
 }

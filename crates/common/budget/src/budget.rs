@@ -1,10 +1,10 @@
-//! Leases on a [`Ledger`], and a fair queue for those who wait.
+//! Leases of a limited resource such as request memory, and a fair queue of waiting tenants.
 //!
 //! # Invariants
 //! * A tenant's waiters are served in order, and tenants take turns.
-//! * No tenant waits behind a request of another that the rule does not admit, unless it holds more
-//!   than that tenant would with half of the request. So small requests cannot starve one of up to
-//!   half the capacity.
+//! * A request that exceeds its tenant's share does not block other tenants, with one exception: it
+//!   blocks a tenant that holds more than the waiting tenant would hold with half of its request.
+//!   So small requests cannot starve a large one of up to half the capacity.
 
 use std::{collections::VecDeque, pin::pin, sync::Arc};
 
@@ -13,7 +13,8 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::{Exhausted, Ledger, Tenant, Usage};
 
-/// A handle to one resource that requests or connections hold for a while. Cheap to clone.
+/// A limited resource, such as request memory, of which requests or connections lease a part. Like
+/// a semaphore that is fair between tenants. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Budget(Arc<Shared>);
 
@@ -39,19 +40,19 @@ struct Waiter {
     granted: oneshot::Sender<()>,
 }
 
-/// An amount that is charged to a tenant until it is dropped.
+/// A part of a [`Budget`] that is charged to a tenant until the lease is dropped.
 #[derive(Debug)]
 #[must_use]
 pub struct Lease {
     budget: Budget,
     tenant: Tenant,
     amount: usize,
-    /// Set while the amount may not be granted yet.
+    /// The id of this lease's entry in the wait queue, until `acquire` has seen the grant.
     waiter: Option<u64>,
 }
 
 impl Budget {
-    /// See [`Ledger::new`].
+    /// Creates a budget. `resource` is its name in `docs/reference/limits.md` and in metrics.
     pub fn new(resource: &'static str, capacity: usize) -> Budget {
         Budget(Arc::new(Shared {
             state: Mutex::new(State {
@@ -63,10 +64,10 @@ impl Budget {
         }))
     }
 
-    /// Never waits.
+    /// Leases `amount` for a tenant without waiting.
     ///
     /// # Errors
-    /// If the tenant would exceed its share, or is already waiting.
+    /// Fails if the tenant would exceed its share, or already has a request waiting.
     pub fn try_acquire(&self, tenant: &Tenant, amount: usize) -> Result<Lease, Exhausted> {
         let mut state = self.0.state.lock();
         if amount > 0 && (state.position(tenant).is_some() || !state.admits(tenant, amount)) {
@@ -76,7 +77,8 @@ impl Budget {
         Ok(self.lease(tenant, amount))
     }
 
-    /// Waits for the tenant's turn. `amount` is capped at [`Budget::share_max`]. Cancel safe.
+    /// Waits until `amount` can be leased to the tenant. `amount` is capped at
+    /// [`Budget::share_max`]. Cancel safe.
     pub async fn acquire(&self, tenant: &Tenant, amount: usize) -> Lease {
         let (granted, grant) = oneshot::channel();
         let mut lease = {
@@ -91,32 +93,37 @@ impl Budget {
             lease
         };
         self.0.contended.notify_waiters();
-        // The sender is dropped only by a grant, or with the lease.
+        // Receiving cannot fail: the sender stays in the queue until the amount is granted or
+        // `lease` is dropped.
         let _ = grant.await;
         lease.waiter = None;
         lease
     }
 
-    /// Accounts for something that exists already, even beyond the tenant's share.
+    /// Leases `amount` even beyond the tenant's share, for example for memory that is already in
+    /// use.
     pub fn charge(&self, tenant: &Tenant, amount: usize) -> Lease {
         self.0.state.lock().ledger.charge(tenant, amount);
         self.lease(tenant, amount)
     }
 
-    /// Returns whether `tenant` should give back what it holds without using it, such as a long
-    /// poll or an unread response: it waits itself, or [`Lease::is_claimed`].
+    /// Returns whether `tenant` should release its idle leases, such as those of a long poll or an
+    /// unread response. That is the case if the tenant has a request waiting, or if a tenant that
+    /// holds less is waiting (see [`Lease::is_claimed`]).
     pub fn is_reclaiming(&self, tenant: &Tenant) -> bool {
         let state = self.0.state.lock();
         state.position(tenant).is_some() || state.is_claimed(tenant)
     }
 
-    /// Returns whether a tenant waits that holds nothing. Long work on a slot should then yield.
+    /// Returns whether a tenant that holds nothing is waiting. Long-running work should then
+    /// release its lease and acquire it again.
     pub fn is_starving(&self) -> bool {
         let State { ledger, queues, .. } = &*self.0.state.lock();
         queues.iter().any(|(tenant, _)| ledger.held(tenant) == 0)
     }
 
-    /// Waits until [`Budget::is_reclaiming`], which it checks whenever a request starts to wait.
+    /// Waits until `tenant` should release its idle leases ([`Budget::is_reclaiming`]). The
+    /// condition is checked whenever a request starts to wait.
     pub async fn reclaiming(&self, tenant: &Tenant) {
         loop {
             let contended = pin!(self.0.contended.notified());
@@ -127,12 +134,12 @@ impl Budget {
         }
     }
 
-    /// See [`Ledger::share_max`].
+    /// Returns the most that one tenant can hold while the others hold nothing.
     pub fn share_max(&self) -> usize {
         self.0.state.lock().ledger.share_max()
     }
 
-    /// See [`Ledger::usage`].
+    /// Returns the current usage, for metrics. Takes time linear in the number of tenants.
     pub fn usage(&self) -> Usage {
         self.0.state.lock().ledger.usage()
     }
@@ -148,7 +155,7 @@ impl Budget {
 }
 
 impl Lease {
-    /// In the budget's unit.
+    /// Returns the leased amount in the budget's unit, such as bytes or slots.
     pub fn amount(&self) -> usize {
         self.amount
     }
@@ -157,24 +164,24 @@ impl Lease {
         &self.tenant
     }
 
-    /// See [`Budget::is_reclaiming`].
+    /// Returns whether this lease should be released if idle. See [`Budget::is_reclaiming`].
     pub fn is_reclaiming(&self) -> bool {
         self.budget.is_reclaiming(&self.tenant)
     }
 
-    /// Returns whether another tenant waits that would hold no more than this one, with half of
-    /// its request.
+    /// Returns whether a tenant with a better right to the resource is waiting: even with half of
+    /// its request granted, it would hold no more than this lease's tenant holds.
     pub fn is_claimed(&self) -> bool {
         self.budget.0.state.lock().is_claimed(&self.tenant)
     }
 
-    /// Returns `false` if [`Budget::charge`] has taken the tenant beyond its share since the grant.
+    /// Returns whether the tenant holds at most its share. [`Budget::charge`] can exceed the share.
     pub fn is_within_share(&self) -> bool {
         let state = self.budget.0.state.lock();
         state.ledger.is_within_share(&self.tenant, 0)
     }
 
-    /// Gives back the surplus, or charges the difference as [`Budget::charge`] does.
+    /// Changes the leased amount without waiting. Growing may exceed the tenant's share.
     pub fn resize(&mut self, amount: usize) {
         let held = std::mem::replace(&mut self.amount, amount);
         if held != amount {
@@ -186,7 +193,7 @@ impl Lease {
         }
     }
 
-    /// Takes over another lease of the same budget and tenant.
+    /// Adds the amount of another lease of the same budget and tenant to this lease.
     pub fn merge(&mut self, mut other: Lease) {
         debug_assert!(Arc::ptr_eq(&self.budget.0, &other.budget.0) && self.tenant == other.tenant);
         self.amount += std::mem::take(&mut other.amount);
@@ -211,7 +218,8 @@ impl State {
         self.queues.iter().position(|(other, _)| other == tenant)
     }
 
-    /// The least that another waiting tenant would hold with half of its oldest request.
+    /// Returns the lowest claim among the other waiting tenants. A tenant's claim is what it holds
+    /// plus half of its oldest waiting request.
     fn lowest_claim(&self, tenant: &Tenant) -> Option<usize> {
         let others = self.queues.iter().filter(|(other, _)| other != tenant);
         let claims = others
@@ -247,7 +255,7 @@ impl State {
         id
     }
 
-    /// Returns `false` if the waiter has been granted meanwhile.
+    /// Removes a waiter from its queue. Returns `false` if its request has already been granted.
     fn dequeue(&mut self, tenant: &Tenant, id: u64) -> bool {
         let Some(position) = self.position(tenant) else {
             return false;
@@ -266,7 +274,7 @@ impl State {
         while let Some((tenant, mut queue)) = self.take_next_turn() {
             if let Some(waiter) = queue.pop_front() {
                 self.ledger.charge(&tenant, waiter.amount);
-                // If the receiver is gone, its lease is about to release the amount.
+                // Sending fails if `acquire` was cancelled. Dropping its lease releases the amount.
                 let _ = waiter.granted.send(());
             }
             if !queue.is_empty() {
@@ -275,7 +283,7 @@ impl State {
         }
     }
 
-    /// Removes the first queue whose oldest waiter the rule admits.
+    /// Removes and returns the queue of the first tenant whose oldest request can be granted now.
     fn take_next_turn(&mut self) -> Option<(Tenant, VecDeque<Waiter>)> {
         let mut queues = self.queues.iter();
         let position = queues.position(|(tenant, queue)| {
@@ -329,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_tenant_delays_no_other_and_is_asked_to_give_back() {
+    fn a_tenant_over_its_share_delays_no_other_and_is_asked_to_release_its_leases() {
         let budget = Budget::new("bytes", 100);
         let greedy = Tenant::named("greedy");
         let modest = Tenant::named("modest");
@@ -360,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_wait_keeps_nothing_whether_or_not_it_was_granted() {
+    fn a_cancelled_acquire_holds_nothing_whether_or_not_it_was_granted() {
         let budget = Budget::new("slots", 1);
         let tenant = Tenant::named("a");
         let held = budget.try_acquire(&tenant, 1).unwrap();

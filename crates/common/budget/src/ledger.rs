@@ -24,7 +24,7 @@ pub struct Ledger {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{tenant} has used its share of {resource}: it holds {held} and asked for {amount} more")]
 pub struct Exhausted {
-    /// The resource's row in `docs/reference/limits.md`.
+    /// The resource's name in `docs/reference/limits.md`, such as `request_bytes`.
     pub resource: &'static str,
     pub tenant: Tenant,
     pub held: usize,
@@ -34,19 +34,20 @@ pub struct Exhausted {
 /// A snapshot of how much of one limited resource is in use, in the unit of that resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// The resource's row in `docs/reference/limits.md`.
+    /// The resource's name in `docs/reference/limits.md`, such as `request_bytes`.
     pub resource: &'static str,
     pub capacity: usize,
     /// The sum over all tenants. [`Ledger::charge`] can take it beyond the capacity.
     pub used: usize,
-    /// What the largest tenant holds.
+    /// The largest amount that a single tenant holds.
     pub largest: usize,
-    /// Charges that were refused or had to wait.
+    /// How many requests for the resource were refused or had to wait.
     pub refusals: u64,
 }
 
 impl Ledger {
-    /// `resource` names the row in `docs/reference/limits.md`, such as `request_bytes`.
+    /// Creates an empty ledger. `resource` is the name in `docs/reference/limits.md`, such as
+    /// `request_bytes`.
     pub fn new(resource: &'static str, capacity: usize) -> Ledger {
         Ledger {
             resource,
@@ -57,7 +58,8 @@ impl Ledger {
         }
     }
 
-    /// Charges one unit per item, for a table that evicts from the tenant that holds the most.
+    /// Creates a ledger that charges one unit for each entry of `owners`. A full table uses it to
+    /// find the tenant with the most entries, and evicts one of that tenant's.
     pub fn counting<'a>(
         resource: &'static str,
         capacity: usize,
@@ -68,7 +70,7 @@ impl Ledger {
         ledger
     }
 
-    /// Takes nothing from tenants that are over their new share: they can only shrink.
+    /// Changes the capacity. A tenant above its new share keeps what it holds, but gets no more.
     pub fn set_capacity(&mut self, capacity: usize) {
         self.capacity = capacity;
     }
@@ -78,8 +80,8 @@ impl Ledger {
         (self.capacity - self.capacity.div_ceil(ALPHA + 1)).max(1)
     }
 
-    /// Returns whether the rule allows `amount` more. A tenant's first unit only has to be free, so
-    /// that a pool of one or two slots is usable.
+    /// Returns whether the tenant stays within its share with `amount` more. A tenant's first unit
+    /// is allowed whenever one is free, so that a pool of one or two slots is usable.
     #[must_use]
     pub fn admits(&self, tenant: &Tenant, amount: usize) -> bool {
         amount == 0 || self.is_within_share(tenant, amount)
@@ -113,7 +115,8 @@ impl Ledger {
         }
     }
 
-    /// Never fails, so that state that was accepted once can always be loaded again.
+    /// Charges `amount` to the tenant, even beyond its share, so that stored state can always be
+    /// loaded again after a restart.
     pub fn charge(&mut self, tenant: &Tenant, amount: usize) {
         if let Some(held) = self.held.get_mut(tenant) {
             *held += amount;
@@ -136,18 +139,19 @@ impl Ledger {
         }
     }
 
-    /// Zero for an unknown tenant.
+    /// Returns the amount that a tenant holds, which is zero for an unknown tenant.
     pub fn held(&self, tenant: &Tenant) -> usize {
         self.held.get(tenant).copied().unwrap_or(0)
     }
 
-    /// The tenant that holds the most, which a cache evicts from. Linear in the number of tenants.
+    /// Returns the tenant that holds the most, and its amount. A full cache evicts this tenant's
+    /// entries. Takes time linear in the number of tenants.
     pub fn largest(&self) -> Option<(&Tenant, usize)> {
         let all = self.held.iter().map(|(tenant, held)| (tenant, *held));
         all.max_by_key(|(_, held)| *held)
     }
 
-    /// Linear in the number of tenants.
+    /// Returns the current usage, for metrics. Takes time linear in the number of tenants.
     pub fn usage(&self) -> Usage {
         Usage {
             resource: self.resource,
@@ -172,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn each_tenant_leaves_a_quarter_of_what_it_found() {
+    fn each_tenant_gets_at_most_three_quarters_of_the_remaining_capacity() {
         let mut ledger = Ledger::new("bytes", 6400);
         assert_eq!(ledger.share_max(), 4800);
         let shares = ["a", "b", "c"].map(|tenant| fill(&mut ledger, tenant));
@@ -191,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_state_loads_beyond_the_capacity() {
+    fn charging_for_stored_state_succeeds_even_beyond_the_capacity() {
         let mut ledger = Ledger::new("bytes", 10);
         let tenant = Tenant::named("a");
         ledger.charge(&tenant, 50);

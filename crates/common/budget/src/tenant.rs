@@ -8,7 +8,8 @@ use std::{
 
 const ANONYMOUS: &str = "User:ANONYMOUS";
 
-/// A principal such as `User:alice`, or the address of a client that has none. Cheap to clone.
+/// The owner to whom resource usage is charged: a principal such as `User:alice`, or the IP address
+/// of an anonymous client. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tenant(Arc<str>);
 
@@ -38,7 +39,7 @@ impl Tenant {
         Tenant(name.into())
     }
 
-    /// The form for logs, errors and stored records.
+    /// Returns the tenant's name, as used in logs, errors and stored records.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -14,7 +14,8 @@ const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Standard
 /// The burst allowances of client quotas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaConfig {
-    /// The allowance derived from `quota.window.*`. Its sustained part is one sample.
+    /// The burst allowance for byte rate and request quotas, derived from `quota.window.*`. A
+    /// client that is always at its quota keeps an allowance of `quota.window.size.seconds`.
     pub client: Burst,
     /// The allowance for controller mutations, derived from `controller.quota.window.*`.
     pub controller: Burst,

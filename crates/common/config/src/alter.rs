@@ -35,8 +35,8 @@ pub enum AlterBrokerError {
 /// Validates the name and value of one topic config, regardless of the topic's other configs.
 ///
 /// # Errors
-/// The key is unknown, or the value is too long or invalid. For an unknown key, the error suggests a
-/// similar one if there is any.
+/// The key is unknown, or the value is too long or invalid. For an unknown key, the error suggests
+/// a similar one if there is any.
 pub fn check_topic_config(name: &str, value: &str) -> Result<(), ConfigError> {
     check_length(name, value)?;
     match topic_key(name) {
@@ -52,7 +52,8 @@ pub fn check_topic_config(name: &str, value: &str) -> Result<(), ConfigError> {
 /// Validates a topic's configs, each by itself and against each other.
 ///
 /// # Errors
-/// A config fails [`check_topic_config`], or `min.compaction.lag.ms` exceeds `max.compaction.lag.ms`.
+/// A config fails [`check_topic_config`], or `min.compaction.lag.ms` exceeds
+/// `max.compaction.lag.ms`.
 pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     for (name, value) in configs {
         check_topic_config(name, value)?;
@@ -77,8 +78,8 @@ pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), Con
 /// accepted unchecked, as Kafka does for plug-ins.
 ///
 /// # Errors
-/// The value is too long or invalid, the key cannot be set in this scope or without a listener prefix,
-/// or the change needs a restart. The variant gives Kafka's error code.
+/// The value is too long or invalid, the key cannot be set in this scope or without a listener
+/// prefix, or the change needs a restart. The variant gives Kafka's error code.
 pub fn check_broker_config(
     name: &str,
     value: &str,
@@ -155,7 +156,8 @@ const MIN_ISR_PER_BROKER: &str =
 
 const STATIC_ACCESS: &str = "changing it needs a restart in Ottla, and ignoring it could leave \
     access open: change the static configuration, or replace the store file";
-/// The starts of the keys that Kafka changes only with a listener's prefix.
+/// Prefixes of the keystore and truststore keys. Kafka changes these keys dynamically only per
+/// listener, as `listener.name.NAME.ssl.…`.
 const STORE_KEYS: [&str; 3] = ["ssl.key.", "ssl.keystore.", "ssl.truststore."];
 
 pub(crate) fn check_length(name: &str, value: &str) -> Result<(), ConfigError> {
@@ -247,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_not_ignored_if_that_weakens_security_or_durability() {
+    fn a_dynamic_change_is_rejected_if_ignoring_it_would_weaken_security_or_durability() {
         let server = server_with(
             "listeners=A://:1,B://:2,CONTROLLER://:9093\ninter.broker.listener.name=B\n\
              listener.security.protocol.map=A:SASL_SSL,B:PLAINTEXT,CONTROLLER:SSL\n\

@@ -34,7 +34,8 @@ impl ConfigEntry {
             .then_some(self)
     }
 
-    /// Describes a key of a group or subscription. Without `synonyms`, it has its own default.
+    /// Describes a config of a group or of a client metrics subscription. The value is that of the
+    /// first synonym, or the key's default if `synonyms` is empty.
     pub(crate) fn of_key(key: &ConfigKey, synonyms: Vec<ConfigSynonym>) -> ConfigEntry {
         let first = synonyms.first();
         let value = first.map_or(key.default_text(), |synonym| synonym.value.as_deref());
@@ -72,7 +73,7 @@ impl ClusterFacts {
     }
 }
 
-/// Returns the value of `min.insync.replicas` where nothing sets it.
+/// Returns the default of `min.insync.replicas`, which depends on the replication factor.
 fn default_min_insync_replicas(replication_factor: usize) -> String {
     if replication_factor >= 3 { "2" } else { "1" }.to_owned()
 }
@@ -257,7 +258,7 @@ fn other_entry(name: &str, layers: &Layers<'_>, server: &ServerConfig) -> Config
     for synonym in synonyms.iter_mut().filter(|_| sensitive) {
         synonym.value = None;
     }
-    // The levels omit a static value that is empty.
+    // `Layers::synonyms` skips empty static values, so a key without synonyms is set but empty.
     let (value, source) = own.map_or((Some(String::new()), ConfigSource::StaticBroker), |own| {
         (own.value, own.source)
     });
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_static_broker_value_shows_as_such_on_the_topic() {
+    fn a_topic_config_inherited_from_the_config_file_has_the_source_static_broker() {
         let server = server_with("log.segment.bytes=2000000\n");
         let entries = describe_topic(None, None, None, &server, 3);
         let entry = find_entry(&entries, "segment.bytes");

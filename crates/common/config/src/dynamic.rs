@@ -1,7 +1,8 @@
 //! What a dynamic broker config does on this node.
 //!
-//! A key that Ottla implements takes effect immediately. The exceptions decide who may connect and
-//! how; ignoring them would leave access open, so a change is rejected.
+//! A change of a key that Ottla implements takes effect immediately. The exceptions are the keys
+//! for listeners and authentication, which need a restart. A dynamic change of those is rejected,
+//! because accepting and ignoring it could leave access open.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -16,7 +17,7 @@ use crate::{
 /// How a running node treats a dynamic broker config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// The readers of the key resolve it from each metadata image.
+    /// The change takes effect immediately: the value is read again on every metadata update.
     Live,
     /// The TLS configurations are rebuilt, for later connections.
     Tls,
@@ -27,11 +28,12 @@ pub enum Update {
 }
 
 impl ConfigKey {
-    /// Returns how a node treats the key without a prefix, if one of its listeners uses it.
+    /// Returns how a node treats a dynamic change of this key without a `listener.name.` prefix.
+    /// For a security key, this assumes that one of the node's listeners uses the key.
     pub(crate) fn update(&self) -> Update {
         match (self.dynamic, self.effect, self.name) {
             (Dynamic::ReadOnly, ..) | (_, Effect::DefaultOnly, _) => Update::Restart,
-            // These two are used only at startup, before the metadata is known.
+            // The two named keys are read only at startup, before dynamic configs are available.
             (_, Effect::None, _)
             | (.., "config.providers" | "num.recovery.threads.per.data.dir") => Update::Ignored,
             (Dynamic::ClusterWide, ..) | (.., CORDONED_LOG_DIRS) => Update::Live,
@@ -45,7 +47,7 @@ impl ServerConfig {
     /// Returns how this node treats a dynamic config of its broker.
     pub fn update_of(&self, name: &str) -> Update {
         match name {
-            // Controllers hold the elections, so only the cluster-wide default counts.
+            // The controller elects leaders, so a value for a single broker has no effect.
             UNCLEAN_ELECTION => Update::Ignored,
             _ => self.update_of_default(name),
         }
@@ -68,7 +70,8 @@ impl ServerConfig {
             update if !is_scoped && key.dynamic == Dynamic::ReadOnly => update,
             _ if key.effect == Effect::None || (is_security && !is_used()) => Update::Ignored,
             update if !is_scoped => update,
-            // The other listeners open before the metadata is known.
+            // Only client listeners apply dynamic TLS configs. Controller and HTTP listeners open
+            // before dynamic configs are available.
             Update::Tls if clients.any(|client| is_for_listener(name, &client.name)) => Update::Tls,
             _ if is_security => Update::Restart,
             _ if CONNECTION_LIMITS.contains(&key.name) => Update::Live,
@@ -76,8 +79,9 @@ impl ServerConfig {
         }
     }
 
-    /// Returns whether a change that would need a restart only repeats the static value. Tools
-    /// do that, for example to make Kafka reload a store (KIP-226). Secrets are never compared.
+    /// Returns whether a dynamic change that would need a restart only repeats the static value.
+    /// Tools send such changes, for example to make Kafka reload a keystore (KIP-226). Always
+    /// `false` for a secret, so that a caller cannot test guesses.
     pub fn repeats_static(&self, name: &str, value: &str) -> bool {
         dynamic_key(name).is_some_and(|key| {
             let is_store = key.name.ends_with("store.location");
@@ -89,14 +93,16 @@ impl ServerConfig {
         })
     }
 
-    /// Returns whether `cordoned.log.dirs` covers a log directory, given the broker's dynamic configs.
+    /// Returns whether `cordoned.log.dirs` covers a log directory, given the broker's dynamic
+    /// configs.
     pub fn is_cordoned(&self, dynamic: Option<&BTreeMap<String, String>>, dir: &Path) -> bool {
         let list = self.layers(dynamic, None).value(CORDONED_LOG_DIRS);
         let mut entries = list.iter().flat_map(|list| list.split(',')).map(str::trim);
         entries.any(|entry| entry == "*" || Path::new(entry) == dir)
     }
 
-    /// Returns [`ServerConfig::security_properties`], overridden by the broker's dynamic TLS configs.
+    /// Returns [`ServerConfig::security_properties`], overridden by the broker's dynamic TLS
+    /// configs.
     pub fn tls_properties(&self, dynamic_broker: &BTreeMap<String, String>) -> Properties {
         let statics = self.statics.iter();
         let dynamic = dynamic_broker
@@ -109,7 +115,7 @@ impl ServerConfig {
     }
 
     /// Checks that all TLS listeners work after the broker's dynamic configs change from `current`
-    /// to `new`, and that the other brokers still reach it. Reads files.
+    /// to `new`, and that the other brokers can still connect to this one. Reads the store files.
     ///
     /// # Errors
     /// The new settings of a TLS listener are invalid or name a store that does not load, or a
@@ -154,7 +160,8 @@ impl ServerConfig {
     }
 }
 
-/// The keys that a broker takes from a dedicated controller unless it sets them.
+/// The keys whose value a broker inherits from a dedicated controller, unless the broker's own
+/// config sets them.
 pub const INHERITED_KEYS: [&str; 2] = ["num.partitions", "default.replication.factor"];
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_mapped_as_the_official_image_does() {
+    fn environment_variables_map_to_keys_as_in_kafkas_docker_image() {
         let sets = |name: &str| match variable(name, "1") {
             Variable::Sets(key) => key,
             other => panic!("{name}: {other:?}"),

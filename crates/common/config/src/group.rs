@@ -18,7 +18,8 @@ use crate::{
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 pub const DEAD_LETTER_CREATION: &str = "errors.deadletterqueue.auto.create.topics.enable";
-/// The group config of version 0.2, with `SOURCE:TARGET` pairs. It can only be deleted.
+/// The group config with which Ottla 0.2 set dead-letter topics, as `SOURCE:TARGET` pairs. It can
+/// no longer be set, only deleted.
 pub const DEAD_LETTER_PAIRS: &str = "ottla.share.dead.letter.topics";
 
 type Level<'a> = Option<&'a BTreeMap<String, String>>;
@@ -44,7 +45,8 @@ impl<'a> GroupSettings<'a> {
 
     pub fn text(&self, name: &str) -> &'a str {
         let key = group_key(name);
-        // A broker's config with the name of a group key has no effect.
+        // A group key inherits from its broker key, such as `group.share.session.timeout.ms`. The
+        // group key's own name, `share.session.timeout.ms`, has no effect as a broker config.
         let inherited = key.map_or(Some(name), |key| key.synonyms.first().copied());
         let levels = [
             (self.overrides, Some(name)),
@@ -59,7 +61,8 @@ impl<'a> GroupSettings<'a> {
             .unwrap_or_default()
     }
 
-    /// Returns a numeric value, clamped to this broker's bounds, which may be newer than the value.
+    /// Returns a numeric value, clamped to this broker's `group.*.min.*` and `group.*.max.*`. These
+    /// bounds may have changed since the value was set.
     pub fn number(&self, name: &str) -> u64 {
         let bounds = bounds(self.layers.statics, name);
         let value: u64 = self.text(name).parse().unwrap_or_default();
@@ -103,8 +106,8 @@ impl<'a> GroupSettings<'a> {
 /// Validates the name and value of one group config, including the broker's bounds for it.
 ///
 /// # Errors
-/// The key is unknown or has been replaced, or the value is too long, invalid or outside the broker's
-/// bounds.
+/// The key is unknown or has been replaced, or the value is too long, invalid or outside the
+/// broker's bounds.
 pub fn check_group_config(
     name: &str,
     value: &str,
@@ -113,7 +116,8 @@ pub fn check_group_config(
     crate::alter::check_length(name, value)?;
     let Some(key) = group_key(name) else {
         let mut error = ConfigError::new(name, value, "unknown group config");
-        let meant = group_key(&format!("consumer.{name}")); // A consumer's own setting.
+        // For a client setting such as `session.timeout.ms`, suggest `consumer.session.timeout.ms`.
+        let meant = group_key(&format!("consumer.{name}"));
         error.nearest = meant
             .map(|key| key.name)
             .or_else(|| nearest(name, group_keys()));
@@ -178,7 +182,8 @@ fn bounds(statics: &StaticConfig, name: &str) -> RangeInclusive<u64> {
     bound("min").unwrap_or(0)..=bound("max").unwrap_or(u64::MAX)
 }
 
-/// Returns the name of a bound: `share.session.timeout.ms` has `group.share.max.session.timeout.ms`.
+/// Returns the name of a bound: `share.session.timeout.ms` has
+/// `group.share.max.session.timeout.ms`.
 fn bound_key(name: &str, side: &str) -> String {
     let (group_type, rest) = name.split_once('.').unwrap_or_default();
     ["group", group_type, side, rest.trim_start_matches("num.")].join(".")
@@ -190,7 +195,7 @@ mod tests {
     use crate::server::tests::server_with;
 
     #[test]
-    fn a_group_key_on_the_brokers_applies_to_no_group() {
+    fn a_group_config_key_that_is_set_as_a_broker_config_applies_to_no_group() {
         let server = server_with("");
         let cluster = BTreeMap::from([(DEAD_LETTER_TOPIC.to_owned(), "dlq.all".to_owned())]);
         let settings = GroupSettings::new(None, None, Some(&cluster), &server);

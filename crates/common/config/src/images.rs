@@ -1,6 +1,7 @@
 //! Translates the security variables of the container images that Ottla's image replaces (ADR 65).
 //!
-//! They arrive as unknown keys. `tests/image_security.rs` has the mapping as a table.
+//! These variables are not Kafka configs, so the loader first collects them as unknown keys.
+//! `tests/image_security.rs` has the mapping as a table.
 //!
 //! # Invariant
 //! The result admits no client that the original image refuses, and has no default password.
@@ -18,8 +19,8 @@ use crate::{
 /// The directory in which the Apache and Confluent images expect stores and password files.
 const SECRETS: &str = "/etc/kafka/secrets";
 
-/// Moves the images' variables from `unknown` to the keys of `statics` that they stand for, and
-/// returns warnings. Reads the files that the variables name.
+/// Removes the variables of the Apache, Confluent and Bitnami images from `unknown`, and sets the
+/// equivalent Kafka configs in `statics`. Returns warnings. Reads the files that they name.
 pub(crate) fn translate(
     statics: &mut StaticConfig,
     unknown: &mut StaticConfig,
@@ -33,8 +34,8 @@ pub(crate) fn translate(
     Ok(image.warnings)
 }
 
-/// Returns the JAAS file that `KAFKA_OPTS` names, as a config key and value. Of several, Java uses
-/// the last.
+/// Returns the JAAS file that `KAFKA_OPTS` names, as a config key and value. If the option is
+/// repeated, the last one applies, as in Java.
 pub(crate) fn jaas_file<'a>(variable: &str, value: &'a str) -> Option<(&'static str, &'a str)> {
     let options = value
         .split_whitespace()
@@ -47,8 +48,9 @@ pub(crate) fn jaas_file<'a>(variable: &str, value: &'a str) -> Option<(&'static 
     Some((JAAS_FILE, path.trim_matches(['"', '\'', '='])))
 }
 
-/// Rejects a variable that changes a security key if the images disagree on whether it counts.
-/// Bitnami's reads only `KAFKA_CFG_*`, and not even those beside its mounted file. The others ignore them.
+/// Rejects an environment variable for a security key if it would apply in one Kafka image but not
+/// in another. Bitnami's image reads only `KAFKA_CFG_*`, and no variables at all if a
+/// `server.properties` is mounted. The Apache and Confluent images ignore `KAFKA_CFG_*`.
 pub(crate) fn check_variable(
     statics: &StaticConfig,
     key: &str,
@@ -72,7 +74,7 @@ pub(crate) fn check_variable(
         Some(old) if old.value != new.value && (is_variable(old) || has_mounted_file) => {
             format!("{} gives it another value: remove one of them", old.origin)
         }
-        // Java reads the name of the JAAS file itself.
+        // The JAAS file is exempt: the JVM reads it from `KAFKA_OPTS` in every image.
         None if has_mounted_file && key != JAAS_FILE => bitnami::IGNORED_BESIDE_FILE.to_owned(),
         _ => return Ok(()),
     };
@@ -84,7 +86,8 @@ fn translate_store_names(
     statics: &mut StaticConfig,
     unknown: &mut StaticConfig,
 ) -> Result<(), ConfigError> {
-    // Without a key store's name, those images either stop or read none of these variables.
+    // Without `KAFKA_SSL_KEYSTORE_FILENAME`, the Apache and Confluent images either fail to start
+    // or ignore all of these variables.
     if unknown.non_empty("ssl.keystore.filename").is_none() {
         return Ok(());
     }
@@ -104,7 +107,7 @@ fn translate_store_names(
         }
         setting.value = format!("{SECRETS}/{}", setting.value);
         if key.ends_with(".password") {
-            // The value is not shown, because people put the password itself there by mistake.
+            // The error omits the file name, because users put the password there by mistake.
             let password = std::fs::read_to_string(&setting.value).map_err(|error| {
                 ConfigError::without_value(key, format!("read the file in {SECRETS}: {error}"))
                     .at(&setting.origin)

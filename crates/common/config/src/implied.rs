@@ -68,7 +68,7 @@ pub(crate) fn controller_listener(statics: &StaticConfig) -> String {
 }
 
 /// The settings, except for the quorum, that turn a broker without roles into a combined node.
-/// `address` is for its controller listener, unless it has one.
+/// If `listeners` has no controller listener, one is added at `address`.
 pub(crate) fn combined_node(statics: &StaticConfig, address: &str) -> Vec<(&'static str, String)> {
     let name = controller_listener(statics);
     let with_controller = |list: &str, rest: &str| {

@@ -128,8 +128,8 @@ impl ConfigKey {
     /// Validates a value's type and range, and that it does not enable an unavailable feature.
     ///
     /// # Errors
-    /// The value has the wrong type or is out of range, or differs from the default of a key for which
-    /// Ottla supports only the default.
+    /// The value has the wrong type or is out of range, or differs from the default of a key for
+    /// which Ottla supports only the default.
     pub fn check(&self, value: &str) -> Result<(), ConfigError> {
         let value = value.trim();
         self.check_form(value)?;

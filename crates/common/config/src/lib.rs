@@ -1,7 +1,7 @@
 //! Definitions, loading and validation of all config keys.
 //!
-//! Ottla uses Kafka's key names. Each key is one row of a table in `keys/` (broker, topic, group), with
-//! its type, default, Kafka's default if different, constraint, update mode, effect and
+//! Ottla uses Kafka's key names. Each key is one row of a table in `keys/` (broker, topic, group),
+//! with its type, default, Kafka's default if different, constraint, update mode, effect and
 //! documentation. `docs/reference/configuration.md` is generated from these rows.
 //!
 //! The `effect` column has three values:
@@ -10,7 +10,8 @@
 //! * `none`: the key tunes something that Ottla lacks, so it is validated, ignored and listed in a
 //!   startup warning.
 //!
-//! A dynamic change takes effect immediately, is ignored with a warning, or is rejected ([`Update`]).
+//! A dynamic change takes effect immediately, is ignored with a warning, or is rejected
+//! ([`Update`]).
 //!
 //! There is no global configuration. [`ServerConfig`] is built once and passed down, so several
 //! nodes can run in one process.

@@ -41,7 +41,7 @@ pub struct Loaded {
     pub config: ServerConfig,
     /// Warnings, such as unknown or ignored keys.
     pub warnings: Vec<String>,
-    /// Those of the `warnings` that report a key as unknown or without effect.
+    /// The subset of `warnings` that report a key as unknown or without effect.
     pub ignored: Vec<String>,
     /// Informational messages about settings that were chosen automatically.
     pub notes: Vec<String>,

@@ -34,7 +34,7 @@ impl NamePattern {
             .map_or(Ok(NamePattern(None)), compile)
     }
 
-    /// `bytes_max` limits the compiled form.
+    /// Compiles a pattern. Fails if it is invalid, or needs more than `bytes_max` when compiled.
     pub(crate) fn new(pattern: &str, bytes_max: usize) -> Result<NamePattern, regex::Error> {
         let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(bytes_max).build();
         compile(pattern)?;

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_continue_after_an_odd_backslash_only() {
+    fn a_line_continues_only_after_an_odd_number_of_backslashes() {
         assert_eq!(
             pairs("a=b,\\\n   c,\\\n\td\ne=f"),
             vec![pair("a", "b,c,d"), pair("e", "f")]
@@ -134,7 +134,7 @@ mod tests {
         }
 
         #[test]
-        fn an_escaped_pair_round_trips(key in "[ -~]{1,20}", value in "[ -~]{0,20}") {
+        fn an_escaped_key_and_value_round_trip(key in "[ -~]{1,20}", value in "[ -~]{0,20}") {
             let escape = |text: &str| -> String {
                 text.chars().flat_map(|c| ['\\', c]).collect::<String>()
             };

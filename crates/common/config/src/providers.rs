@@ -58,7 +58,8 @@ pub enum ClientPropertiesError {
     Unresolved { key: String, error: ProviderError },
 }
 
-/// Why a reference to a config provider cannot be resolved. It holds nothing that was read.
+/// Why a reference to a config provider cannot be resolved. The error never includes file contents,
+/// which may be secret.
 #[derive(Debug, thiserror::Error)]
 pub enum ProviderError {
     #[error("refers to a provider that is not in config.providers")]

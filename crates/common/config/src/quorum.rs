@@ -25,14 +25,16 @@ pub enum QuorumConfig {
     SingleNode,
 }
 
-/// The ZooKeeper of a broker that runs as a single node, provided that it is the only one there.
+/// The ZooKeeper settings of a config written for Kafka's ZooKeeper mode. Such a broker runs as a
+/// single node, after checking in ZooKeeper that it is the only broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZooKeeperConfig {
     /// The server, as `host:port`.
     pub server: String,
-    /// The path below which the cluster keeps its nodes, without a trailing slash.
+    /// The ZooKeeper path below which the cluster keeps its znodes, without a trailing slash.
     pub chroot: String,
-    /// Whether the id is set to 1, which at most one broker of a cluster can have.
+    /// Whether the broker id is explicitly 1. At most one broker of a cluster has that id, so this
+    /// broker may start even if ZooKeeper is unreachable.
     pub is_broker_1: bool,
     /// Sentences with the settings that replace ZooKeeper, for an error message.
     pub advice: String,

@@ -44,7 +44,7 @@ pub struct RestoreConfig {
     pub is_takeover: bool,
     pub time: Option<WallClockMs>,
     pub accepts: Accepts,
-    /// Empty for the brokers of the restore point.
+    /// The brokers that get the restored replicas. If empty, the restore point's brokers are used.
     pub broker_ids: BTreeSet<BrokerId>,
 }
 
@@ -53,9 +53,10 @@ pub struct RestoreConfig {
 pub enum Accepts {
     #[default]
     Complete,
-    /// What depends on a missing partition comes from the last complete point.
+    /// Also a restore point that lacks partitions. Groups, and partitions that share transactions
+    /// with the missing ones, then come from the last complete restore point.
     Incomplete,
-    /// An incomplete point as it is.
+    /// Also a restore point that lacks partitions, used unchanged. Transactions may be split.
     Inconsistent,
 }
 
@@ -159,7 +160,7 @@ fn broker_ids(statics: &StaticConfig) -> Result<BTreeSet<BrokerId>, ConfigError>
         .ok_or_else(|| statics.error(KEY, "must be a list of node ids"))
 }
 
-/// A text that [`parse_time`] does not accept.
+/// The error for a string that [`parse_time`] does not accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("must be a time such as 2026-03-01T12:00:00Z, or milliseconds since the epoch")]
 pub struct ParseTimeError;

@@ -1,7 +1,8 @@
 //! The files and token URLs that a request may make this node use (ADR 65).
 //!
-//! A node can read its own keys and reach its own network, and the caller of an API may not. Paths
-//! are compared as text, so a refusal does not tell whether a file exists.
+//! A node can read its private keys and reach its internal network. An API caller must not gain
+//! that access by naming a file or URL in a config. Paths are compared as text, so a refusal does
+//! not reveal whether a file exists.
 
 use std::path::{Component, Path};
 
@@ -15,9 +16,10 @@ const TOKEN_URLS: &str = "ottla.request.allowed.token.urls";
 /// What the settings in a request are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestedUse {
-    /// The node's listeners. Their stores may also be beside those of the static configuration.
+    /// Dynamic TLS configs of the node's listeners. Their keystores and truststores may also be in
+    /// the directories of the statically configured ones.
     Listener,
-    /// Connections to an address that the caller has chosen.
+    /// Outgoing connections to an address that the caller has chosen, such as a mirror's source.
     Client,
 }
 

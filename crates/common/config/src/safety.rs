@@ -1,5 +1,5 @@
-//! The topic keys that affect durability or deletion and that each broker has its own default for,
-//! with the rule for brokers that disagree (guarantee `described-config-is-enforced`).
+//! The topic configs that affect durability or deletion. If brokers have different defaults for one
+//! of them, the safest value applies everywhere (guarantee `described-config-is-enforced`).
 
 use std::collections::BTreeMap;
 
@@ -16,9 +16,10 @@ type Configs = BTreeMap<String, String>;
 #[derive(Clone, Copy)]
 enum Safer {
     Smaller,
-    /// Negative numbers lift the limit, so they count as the largest, and -1 above all.
+    /// The larger value is safer. Negative values mean "no limit", so they count as larger than any
+    /// positive value, and -1 as the largest.
     Larger,
-    /// The elements that are in both lists.
+    /// For a list, the safe value has only the elements that are in both lists.
     Common,
 }
 
@@ -36,7 +37,7 @@ const KEYS: [(&str, Safer); 11] = [
     ("retention.ms", Safer::Larger),
 ];
 
-/// One such topic key.
+/// A topic config that affects durability or deletion, with the rule for which value is safer.
 #[derive(Clone, Copy)]
 pub struct SafetyKey {
     key: &'static ConfigKey,
@@ -44,7 +45,7 @@ pub struct SafetyKey {
 }
 
 impl SafetyKey {
-    /// Returns all such keys.
+    /// Returns all topic configs that affect durability or deletion.
     pub fn all() -> impl Iterator<Item = SafetyKey> {
         KEYS.into_iter().filter_map(|(name, safer)| {
             Some(SafetyKey {
@@ -58,12 +59,12 @@ impl SafetyKey {
         self.key.name
     }
 
-    /// Returns the broker key with the same unit.
+    /// Returns the broker key that sets the default in the same unit, such as `log.retention.ms`.
     pub fn broker_name(self) -> &'static str {
         self.key.synonyms[0]
     }
 
-    /// Returns this broker's default, whatever the other brokers have.
+    /// Returns this broker's own default for the key, without considering the other brokers.
     pub fn own_value(
         self,
         dynamic_broker: Option<&Configs>,
@@ -74,7 +75,8 @@ impl SafetyKey {
         layers.topic_default(self.key, None).unwrap_or_default()
     }
 
-    /// Returns the value in the first of another broker's `levels` that has one.
+    /// Returns another broker's value for the key. `levels` are that broker's configs in order of
+    /// precedence, and the first level that sets the key applies.
     pub fn value_in(self, levels: &[(Option<&Configs>, ConfigSource)]) -> Option<ConfigSynonym> {
         levels.iter().find_map(|(configs, source)| {
             let value = self.key.effective((*configs)?.get(self.broker_name())?)?;
@@ -86,7 +88,8 @@ impl SafetyKey {
         })
     }
 
-    /// Returns a value that loses no record which `ours` or `theirs` keeps, unless `ours` is one.
+    /// Returns a value that is at least as safe as both `ours` and `theirs`, or `None` if `ours`
+    /// already is. A safer value keeps more records or syncs them sooner.
     pub fn safer_than(self, ours: &str, theirs: &str) -> Option<String> {
         let number = |text: &str| text.parse().map_or(0, i64::cast_unsigned);
         match self.safer {

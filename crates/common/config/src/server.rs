@@ -32,7 +32,7 @@ pub struct ServerConfig {
     pub broker_rack: Option<String>,
     /// `log.dirs`: at least one.
     pub log_dirs: Vec<PathBuf>,
-    /// The one of `log_dirs` that also holds the files of the whole node.
+    /// The first of `log_dirs`. It also holds the node's files that belong to no partition.
     pub log_dir: PathBuf,
     /// `metadata.log.dir`, or `log_dir`.
     pub metadata_log_dir: PathBuf,
@@ -54,7 +54,7 @@ pub struct ServerConfig {
     pub storage: StorageConfig,
     pub replication: ReplicationConfig,
     pub threads: ThreadConfig,
-    /// `None` without a bucket.
+    /// The settings for tiered storage, backups and restores; `None` if no bucket is configured.
     pub remote: Option<crate::remote::RemoteConfig>,
     pub(crate) statics: StaticConfig,
 }
@@ -82,7 +82,8 @@ pub struct ClusterConfig {
     pub controller_snapshot_entries: u64,
     /// `ottla.shutdown.timeout.ms`.
     pub shutdown_timeout_ms: u64,
-    /// The levels of `ottla.version`, which `ottla.unstable.levels.enable` extends.
+    /// The feature levels of `ottla.version` that this node supports.
+    /// `ottla.unstable.levels.enable` adds the next, unreleased level.
     pub supported_levels: Levels,
 }
 
@@ -228,7 +229,8 @@ pub struct StorageConfig {
     pub produce_free_bytes_min: u64,
     /// `ottla.replication.free.bytes.min`.
     pub replication_free_bytes_min: u64,
-    /// Whether neither of the two is set, so that they shrink with a small volume.
+    /// Whether neither `ottla.produce.free.bytes.min` nor `ottla.replication.free.bytes.min` is
+    /// set. Their defaults are then scaled down on a small volume.
     pub has_default_reserves: bool,
     /// `ottla.log.dirs.imbalance.percent.max`.
     pub imbalance_percent_max: u64,

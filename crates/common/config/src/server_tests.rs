@@ -44,7 +44,7 @@ fn ottla_defaults_replace_kafka_defaults() {
 }
 
 #[test]
-fn no_limit_is_none() {
+fn a_limit_of_minus_one_is_parsed_as_none() {
     let config = server_with("queued.max.request.bytes=-1\nsocket.send.buffer.bytes=-1\n");
     assert_eq!(config.network.queued_max_request_bytes, None);
     assert_eq!(config.network.socket_send_buffer_bytes, None);
@@ -56,13 +56,13 @@ fn no_limit_is_none() {
 }
 
 #[test]
-fn node_id_and_its_older_name_agree() {
+fn node_id_and_broker_id_must_agree() {
     assert_eq!(rejected("broker.id=2").key, "broker.id");
     assert_eq!(server_with("broker.id=1").node_id, BrokerId(1));
 }
 
 #[test]
-fn the_directories_default_to_each_other() {
+fn log_dirs_overrides_log_dir_and_is_the_default_of_metadata_log_dir() {
     assert_eq!(server_with("").log_dir, PathBuf::from("/tmp/kafka-logs"));
     let config = server_with("log.dirs=/d\nlog.dir=/e\n");
     assert_eq!(
@@ -76,7 +76,7 @@ fn the_directories_default_to_each_other() {
 }
 
 #[test]
-fn voters_and_roles_agree() {
+fn a_node_must_be_a_voter_exactly_if_it_has_the_controller_role() {
     assert!(
         rejected("node.id=2")
             .reason
@@ -131,7 +131,7 @@ fn connection_limits_follow_dynamic_configs() {
 }
 
 #[test]
-fn the_example_of_the_manual_starts() {
+fn the_example_config_in_the_documentation_loads() {
     let page = crate::docs::configuration_markdown();
     let text = page
         .split("```")
@@ -181,7 +181,7 @@ fn dynamic_broker_configs_override_the_file() {
 }
 
 #[test]
-fn only_ottlas_own_key_claims_the_unreleased_level() {
+fn only_ottla_unstable_levels_enable_turns_on_the_unreleased_feature_level() {
     use ottla_types::Levels;
     for (key, levels, warning) in [
         (

@@ -21,7 +21,8 @@ pub const SELECTORS: [&str; 6] = [
     "client_source_address",
     "client_source_port",
 ];
-/// The limit on a compiled pattern. Every broker compiles all of them.
+/// The maximum size of a compiled `match` pattern. It is small because every broker compiles the
+/// patterns of all subscriptions.
 const PATTERN_BYTES_MAX: usize = 256 << 10;
 
 type Configs = BTreeMap<String, String>;
@@ -32,7 +33,8 @@ pub struct Subscription {
     /// Prefixes of metric names; `*` is all.
     pub metrics: Vec<String>,
     pub interval_ms: i32,
-    /// By position in [`SELECTORS`]. As in Kafka, the last pattern for a selector applies.
+    /// The `match` patterns, keyed by the selector's position in [`SELECTORS`]. As in Kafka, the
+    /// last pattern for a selector applies.
     patterns: BTreeMap<usize, NamePattern>,
 }
 
@@ -61,7 +63,7 @@ impl Subscription {
         })
     }
 
-    /// `client` has the values of [`SELECTORS`].
+    /// Returns whether a client matches. `client` has its properties in the order of [`SELECTORS`].
     pub fn matches(&self, client: &[&str; SELECTORS.len()]) -> bool {
         self.patterns
             .iter()
@@ -98,8 +100,8 @@ fn patterns(value: &str) -> Result<BTreeMap<usize, NamePattern>, MatchError> {
 /// Validates the name and value of one config of a client metrics subscription (KIP-714).
 ///
 /// # Errors
-/// `InvalidRequest` if the key is unknown or a number is out of range. `InvalidConfig` if the value is
-/// too long or malformed, including the patterns of `match`.
+/// `InvalidRequest` if the key is unknown or a number is out of range. `InvalidConfig` if the value
+/// is too long or malformed, including the patterns of `match`.
 pub fn check_subscription_config(name: &str, value: &str) -> Result<(), SubscriptionError> {
     use SubscriptionError::{InvalidConfig, InvalidRequest};
     crate::alter::check_length(name, value).map_err(InvalidConfig)?;

@@ -101,7 +101,7 @@ pub(crate) fn find(table: &'static [ConfigKey], name: &str) -> Option<&'static C
 
 /// Returns the known key whose spelling is closest to `name`, if any is similar enough.
 pub(crate) fn nearest(name: &str, known: &'static [ConfigKey]) -> Option<&'static str> {
-    // Each comparison is quadratic, and a client chooses the name.
+    // Comparing two names takes quadratic time, and a client can send a very long name.
     if name.len() > 100 {
         return None;
     }
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_key_is_the_one_that_was_meant() {
+    fn a_misspelt_key_gets_the_intended_key_as_its_suggestion() {
         let near = |name| nearest(name, broker_keys());
         assert_eq!(near("log.retension.hours"), Some("log.retention.hours"));
         assert_eq!(near("nodeid"), Some("node.id"));

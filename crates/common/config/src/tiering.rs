@@ -5,12 +5,13 @@ use crate::{error::ConfigError, topic::TopicConfig};
 pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 
 impl TopicConfig {
-    /// Checks a new or changed topic as Kafka does, except that it may be compacted. `obstacle` says
-    /// why tiering cannot be turned on.
+    /// Validates the tiered storage configs of a new or changed topic as Kafka does, except that
+    /// compacted topics are allowed. `obstacle` is the reason, if any, why tiering cannot be
+    /// enabled.
     ///
     /// # Errors
-    /// Tiering is turned off without `remote.log.delete.on.disable`, or turned on despite `obstacle`.
-    /// Or a local retention limit exceeds the total one, or differs from it while
+    /// Tiering is turned off without `remote.log.delete.on.disable`, or turned on despite
+    /// `obstacle`. Or a local retention limit exceeds the total one, or differs from it while
     /// `remote.log.copy.disable` is set.
     pub fn check_tiering(
         &self,
@@ -69,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn turning_tiering_on_needs_a_bucket_and_turning_it_off_needs_consent() {
+    fn enabling_tiering_needs_a_bucket_and_disabling_it_needs_remote_log_delete_on_disable() {
         let on = "remote.storage.enable=true";
         let obstacle = Some("no bucket");
         assert_eq!(refused(on, false, obstacle), REMOTE_STORAGE_ENABLE);
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn local_retention_fits_into_the_whole() {
+    fn local_retention_must_not_exceed_total_retention() {
         for (configs, key) in [
             ("cleanup.policy=compact", ""),
             ("retention.ms=5 local.retention.ms=5", ""),

@@ -26,7 +26,6 @@ pub enum Compression {
     Uncompressed,
     Gzip,
     Snappy,
-    /// LZ4.
     Lz4,
     Zstd,
 }
@@ -39,7 +38,7 @@ pub enum TimestampType {
 }
 
 /// The replicas that a replication throttle applies to (KIP-73).
-/// It stays text until a throttle applies, because a tenant can make it long.
+/// The list is parsed only when a throttle rate is set, because a client can make it very long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThrottledReplicas(String);
 
@@ -95,7 +94,7 @@ pub struct TopicConfig {
     pub accepts_dead_letters: bool,
     /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: u64,
-    /// `flush.messages`; 1 means fsync before acknowledging (flush mode `ack`).
+    /// `flush.messages`; 1 means fsync before acknowledging.
     pub flush_messages: u64,
     /// `flush.ms`.
     pub flush_ms: u64,
@@ -209,8 +208,8 @@ impl TopicConfig {
         }
     }
 
-    /// Returns how long the logs stay after the topic's deletion, in milliseconds:
-    /// `file.delete.delay.ms`, but no longer than the topic may keep an obsolete record.
+    /// Returns for how many milliseconds a deleted topic can be undeleted: `file.delete.delay.ms`,
+    /// capped by `retention.ms` or `max.compaction.lag.ms` if the cleanup policy uses them.
     pub fn undelete_window_ms(&self) -> u64 {
         let policy = self.cleanup_policy;
         let retention_ms = self.retention_ms.filter(|_| policy.delete);
@@ -323,10 +322,10 @@ impl ConfigKey {
         self.check_form(value).is_ok()
     }
 
-    /// Returns what a stored value of this topic key means; `None` defers to the next level.
+    /// Returns the value to use for a stored topic config, or `None` to use the broker's default.
     ///
-    /// Another release may have stored a value that this one cannot parse. Where the next level
-    /// could lose records that the value would keep, it means the value that loses none.
+    /// Another release may have stored a value that this release cannot parse. For retention,
+    /// compaction and flush keys, the default could then lose records, so the safest value is used.
     pub(crate) fn effective(&self, stored: &str) -> Option<String> {
         let stored = stored.trim();
         Some(match self.name {
@@ -396,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flush_messages_but_one_is_mode_page() {
+    fn flush_messages_above_one_acknowledges_without_fsync() {
         let server = server_with("");
         let topic = map(&[("flush.messages", "9223372036854775807")]);
         let topic = TopicConfig::resolve(&topic, None, None, &server);
@@ -404,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn an_internal_topic_may_carry_compact() {
+    fn cleanup_policy_compact_is_parsed_as_compaction() {
         let server = server_with("");
         let topic = map(&[("cleanup.policy", "compact")]);
         let topic = TopicConfig::resolve(&topic, None, None, &server);
@@ -427,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_stored_value_loses_no_records() {
+    fn an_invalid_stored_retention_or_flush_config_falls_back_to_the_safest_value() {
         let server = server_with(
             "log.retention.bytes=1\nlog.cleaner.max.compaction.lag.ms=1\n\
              log.flush.interval.messages=9\n",

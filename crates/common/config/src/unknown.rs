@@ -11,7 +11,7 @@ use crate::{
     tables::{broker_key, broker_keys, nearest},
 };
 
-/// Keys that turn security on, or whose default is an open listener.
+/// Keys that turn security on. If one is misspelt, its default leaves the listeners open.
 const SECURITY_SWITCHES: [&str; 7] = [
     "allow.everyone.if.no.acl.found",
     "authorizer.class.name",
@@ -31,8 +31,9 @@ const SECURITY_PREFIXES: [&str; 7] = [
     "tls.",
 ];
 
-/// The security keys of Java's client, librdkafka, the images and older brokers that are not ours,
-/// and that are either implemented or harmless to ignore. `ssl.crl.location`, for one, is neither.
+/// Security keys of the Java client, librdkafka, the container images and older brokers that are
+/// not in the key table, but are accepted because they are implemented or harmless to ignore. A key
+/// such as `ssl.crl.location` is not listed: ignoring it would accept revoked certificates.
 const OTHER_SECURITY_KEYS: [&str; 26] = [
     "delegation.token.master.key",
     "sasl.kerberos.keytab",

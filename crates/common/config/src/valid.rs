@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_name_the_element_that_is_wrong() {
+    fn the_error_for_a_list_value_names_the_invalid_element() {
         let valid = Valid::parse("some of: compact|delete").unwrap();
         assert_eq!(valid.check("compact, delete"), Ok(()));
         assert!(

@@ -30,8 +30,8 @@ impl fmt::Display for Voter {
 /// `--initial-controllers`, is ignored.
 ///
 /// # Errors
-/// The list is empty, an entry is malformed, a node id occurs twice, or an address has a wildcard host
-/// or port 0.
+/// The list is empty, an entry is malformed, a node id occurs twice, or an address has a wildcard
+/// host or port 0.
 pub fn parse_voters(text: &str) -> Result<Vec<Voter>, ConfigError> {
     const KEY: &str = "controller.quorum.voters";
     const ACCEPTED: &str = "id@host:port, comma separated";

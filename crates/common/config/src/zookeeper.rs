@@ -1,7 +1,7 @@
 //! Reads a ZooKeeper-mode configuration as that of a single node, or rejects it (ADR 57).
 //!
-//! Such a configuration does not list the other brokers, so it can show that there are some, but
-//! not that there are none. The server therefore also asks ZooKeeper.
+//! Such a configuration does not list the other brokers. Its settings can suggest that there are
+//! other brokers, but cannot prove that there are none, so the server also asks ZooKeeper.
 
 use crate::{
     error::ConfigError,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 const CONNECT: &str = "zookeeper.connect";
-/// A value above 1 for any of these needs several brokers.
+/// The keys for which a value above 1 implies that the cluster has several brokers.
 const REPLICA_COUNTS: [&str; 4] = [
     "default.replication.factor",
     "min.insync.replicas",
@@ -21,8 +21,8 @@ const REPLICA_COUNTS: [&str; 4] = [
     "transaction.state.log.replication.factor",
 ];
 
-/// Returns `None` without a `zookeeper.*` key, or with `process.roles`: then the keys are ignored,
-/// as in Kafka 4. Fails if the settings suggest that the cluster has other brokers.
+/// Reads the ZooKeeper settings. Returns `None` if there are none, or if `process.roles` is set, in
+/// which case they are ignored as in Kafka 4. Fails if the config suggests several brokers.
 pub(crate) fn read(
     statics: &mut StaticConfig,
     unknown: &mut StaticConfig,
@@ -78,7 +78,7 @@ pub(crate) fn read(
     }))
 }
 
-/// Returns a setting that a broker without others would hardly have.
+/// Returns a setting that suggests a cluster of several brokers, such as `broker.id=2`.
 fn sign_of_a_cluster(statics: &StaticConfig) -> Option<String> {
     let is_above_one = |key: &&str| {
         let number = statics.non_empty(key).and_then(|text| text.parse().ok());
@@ -93,7 +93,8 @@ fn sign_of_a_cluster(statics: &StaticConfig) -> Option<String> {
     Some(format!("{}={}", spell(key, &setting.origin), setting.value))
 }
 
-/// Splits `host[:port][/chroot]` into the address and the path. Returns `None` for a list.
+/// Splits `host[:port][/chroot]` into the address and the path. Returns `None` if `text` lists
+/// several servers.
 fn parse_connect(text: &str) -> Option<(String, String)> {
     let (server, chroot) = text.split_at(text.find('/').unwrap_or(text.len()));
     let (host, port) = parse_address(server)
@@ -104,7 +105,7 @@ fn parse_connect(text: &str) -> Option<(String, String)> {
 }
 
 /// Sets `listeners` from `port` and `host.name`, which Kafka 3 removed, and returns the
-/// `advertised.listeners` that their advertised forms stand for.
+/// `advertised.listeners` equivalent to `advertised.host.name` and `advertised.port`.
 fn old_addresses(statics: &mut StaticConfig, unknown: &mut StaticConfig) -> Option<String> {
     let mut take = |key| Some(unknown.settings.remove(key)?.value).filter(|text| !text.is_empty());
     let plaintext = |host: &str, port: &str| match host.contains(':') {

@@ -4,7 +4,8 @@
 
 use ottla_config::{ConfigFile, RequestedUse, ServerConfig, Sources, client_properties};
 
-/// One of three nodes. `OUT` is for clients, `INNER` for brokers and `RAFT` for controllers.
+/// The config of one node of three. Listener `OUT` is for clients, `INNER` for brokers and `RAFT`
+/// for controllers.
 const NODE: &str = "PROCESS_ROLES=broker,controller NODE_ID=1 CONTROLLER_LISTENER_NAMES=RAFT \
     CONTROLLER_QUORUM_VOTERS=1@a:3,2@b:3,3@c:3 LISTENERS=OUT://:1,INNER://:2,RAFT://:3 \
     INTER_BROKER_LISTENER_NAME=INNER SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN \
@@ -12,7 +13,7 @@ const NODE: &str = "PROCESS_ROLES=broker,controller NODE_ID=1 CONTROLLER_LISTENE
 const BITNAMI: &str = "KAFKA_CFG_";
 const APACHE_OR_CONFLUENT: &str = "KAFKA_";
 
-/// `variables` lack the prefix `KAFKA_`. All listeners use `protocol`.
+/// `variables` are given without their prefix `KAFKA_`. All listeners use `protocol`.
 fn sources(image: &str, protocol: &str, variables: &str) -> Sources {
     let node = format!(
         "{NODE} LISTENER_SECURITY_PROTOCOL_MAP=OUT:{protocol},INNER:{protocol},RAFT:{protocol}"
@@ -79,7 +80,7 @@ fn bitnami_requires_client_certificates_unless_told_otherwise() {
 }
 
 #[test]
-fn a_variable_that_the_original_image_ignores_admits_nobody() {
+fn a_variable_that_the_original_kafka_image_ignores_grants_no_access() {
     let authorizer =
         "CFG_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let table = "
@@ -123,7 +124,7 @@ fn bitnami_users_have_no_default_password_and_no_login_on_the_controller() {
 }
 
 #[test]
-fn bitnami_finds_its_mounted_files() {
+fn keystores_and_jaas_files_are_found_in_bitnamis_mount_directory() {
     let directory = tempfile::tempdir().unwrap();
     let write = |name: &str| std::fs::write(directory.path().join(name), "p\n").unwrap();
     std::fs::create_dir(directory.path().join("certs")).unwrap();
@@ -160,7 +161,7 @@ fn bitnami_finds_its_mounted_files() {
 }
 
 #[test]
-fn a_variable_cannot_weaken_the_file_beside_which_bitnami_ignores_it() {
+fn a_variable_cannot_weaken_the_security_of_a_mounted_bitnami_config_file() {
     let beside_file = |name: &str, value: &str| {
         outcome(&Sources {
             file: Some(ConfigFile {
@@ -196,7 +197,7 @@ fn a_variable_cannot_weaken_the_file_beside_which_bitnami_ignores_it() {
 }
 
 #[test]
-fn apache_and_confluent_name_their_stores_and_have_kafkas_defaults() {
+fn keystore_variables_of_the_apache_and_confluent_images_work_with_kafkas_defaults() {
     let table = "
         => no ssl.client.auth
         => ssl.keystore.location=/etc/kafka/secrets/k

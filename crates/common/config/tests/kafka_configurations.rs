@@ -81,7 +81,7 @@ fn misspelt_security_and_ottla_keys_are_errors() {
 }
 
 #[test]
-fn bitnami_variables_win_in_any_order() {
+fn kafka_cfg_variables_override_kafka_variables_in_any_order() {
     let bitnami = "KAFKA_CFG_NUM_PARTITIONS=3";
     let apache = "KAFKA_NUM_PARTITIONS=2";
     for settings in [[bitnami, apache], [apache, bitnami]] {
@@ -179,7 +179,7 @@ fn a_zookeeper_configuration_without_a_sign_of_other_brokers_is_a_single_node() 
 }
 
 #[test]
-fn the_lines_suggested_for_a_zookeeper_configuration_load() {
+fn the_settings_suggested_to_replace_a_zookeeper_configuration_are_valid() {
     for (settings, line, advertised) in [
         (
             "zookeeper.connect=z:2181 broker.id=2",
@@ -219,7 +219,7 @@ fn the_lines_suggested_for_a_zookeeper_configuration_load() {
 }
 
 #[test]
-fn kafkas_default_heartbeat_interval_does_not_outlast_the_session() {
+fn a_heartbeat_interval_too_long_for_the_default_session_timeout_is_reset() {
     for (session, expected) in [("", 200), ("broker.session.timeout.ms=9000", 2000)] {
         let loaded = combined(&format!("broker.heartbeat.interval.ms=2000 {session}")).unwrap();
         assert_eq!(loaded.config.cluster.broker_heartbeat_interval_ms, expected);

@@ -1,4 +1,4 @@
-//! The envelope of every file that Ottla writes in a format of its own (ADR 35).
+//! The common header of every file that Ottla writes in a format of its own (ADR 35).
 //!
 //! ```text
 //! "OTLA", kind [u8; 4], level i16, CRC-32C of the body u32, CRC-32C of these 14 bytes u32, body
@@ -15,12 +15,12 @@ use ottla_types::Level;
 pub const HEADER_BYTES: usize = 18;
 const MAGIC: &[u8; 4] = b"OTLA";
 
-/// The empty envelope whose level is the highest that any file in its directory may have. A
-/// directory without it has not recorded a level yet, or is at level 1.
+/// The name of a header-only file that records the highest feature level that any file in its
+/// directory may have. A directory without it has not recorded a level yet, or is at level 1.
 pub const LEVEL_FILE: &str = "ottla-level";
 
-/// The highest level of the formats below. This binary cannot read a file above it, whatever levels
-/// it claims.
+/// The highest feature level of any [`Format`]. This binary cannot read a file of a higher level,
+/// even if it advertises one with `ottla.unstable.levels.enable`.
 pub const FORMAT_LEVEL_MAX: Level = Level::V3;
 
 pub const BOOT: Format = Format::new(b"BOOT", Level::V1);
@@ -46,7 +46,7 @@ pub const STRAY: Format = Format::new(b"STRY", Level::V1);
 pub const TRANSACTION_CHECKPOINT: Format = Format::new(b"TXNC", Level::V1);
 pub const WRITTEN_LOGS: Format = Format::new(b"WRTN", Level::V1);
 
-/// One layout of one kind of file.
+/// A file format: the kind of file, and the feature level that introduced this version of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Format {
     kind: [u8; 4],
@@ -56,7 +56,7 @@ pub struct Format {
 /// Why a file cannot be opened in the expected format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    /// The file is intact as far as this binary can tell. It must not be deleted or rebuilt.
+    /// A newer release wrote the file. It is not corrupt, so it must not be deleted or rebuilt.
     #[error("the file was written at ottla.version {0}, by a newer version of Ottla")]
     Newer(Level),
     #[error("the file is corrupt: its header or checksum does not match")]
@@ -69,12 +69,13 @@ impl Format {
         Format { kind: *kind, level }
     }
 
+    /// Returns the contents of a file in this format: the header, followed by `body`.
     #[must_use]
     pub fn seal(self, body: &[u8]) -> Vec<u8> {
         [&self.header(body), body].concat()
     }
 
-    /// Like [`Format::seal`], for a body that follows [`HEADER_BYTES`] of reserved space.
+    /// Writes the header into the first [`HEADER_BYTES`] of `file`. The rest of `file` is the body.
     pub fn seal_in_place(self, file: &mut [u8]) {
         let (header, body) = file.split_at_mut(HEADER_BYTES);
         header.copy_from_slice(&self.header(body));
@@ -83,7 +84,7 @@ impl Format {
     /// Returns the body of a file in this format.
     ///
     /// # Errors
-    /// The file is newer than this format, or is anything else.
+    /// Fails if the file has a newer format, is of another kind, or is corrupt.
     pub fn open(self, file: &[u8]) -> Result<&[u8], FormatError> {
         match (level_of(file), file.split_first_chunk()) {
             (Some(level), _) if level > self.level => Err(FormatError::Newer(level)),
@@ -95,7 +96,8 @@ impl Format {
     /// Like [`Format::open`], for a body of text.
     ///
     /// # Errors
-    /// The file is newer than this format or is corrupt. A body that is not UTF-8 counts as corrupt.
+    /// The file is newer than this format or is corrupt. A body that is not UTF-8 counts as
+    /// corrupt.
     pub fn open_text(self, file: &[u8]) -> Result<&str, FormatError> {
         std::str::from_utf8(self.open(file)?).map_err(|_| FormatError::Corrupt)
     }
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_is_corrupt_and_never_newer() {
+    fn a_damaged_file_is_reported_as_corrupt_and_never_as_a_newer_format() {
         let file = BOOT.seal(b"body");
         assert_eq!(BOOT.open_text(&file), Ok("body"));
         assert_eq!(STRAY.open(&file), Err(FormatError::Corrupt));

@@ -23,7 +23,7 @@ pub enum Mutant {
     AckBeforeReplication,
     /// The high watermark advances as if a pending ISR shrink were committed.
     PendingRemovalCounts,
-    /// In flush mode `ack` a follower acknowledges records before flushing them.
+    /// With fsync enabled, a follower acknowledges records before syncing them.
     ReportBeforeFlush,
     /// A follower truncates to its own high watermark on a new leader epoch.
     TruncateToOwnHighWatermark,
@@ -61,7 +61,7 @@ pub enum Mutant {
     RevokedKept,
     /// The cleaner removes a tombstone in its first pass, ignoring `delete.retention.ms`.
     TombstoneRemovedEarly,
-    /// The cleaner removes the old segments before it commits their replacement.
+    /// The cleaner removes the old segments before their compacted replacement is in place.
     SwapNotAtomic,
     /// A broker restored from an old copy of its log directory stays eligible for
     /// leadership.
@@ -78,17 +78,17 @@ pub enum Mutant {
     TruncatedBatchesReplayed,
     /// After an outage, followers truncate without comparing logs or keeping a copy.
     TailNotCompared,
-    /// An evicted producer counts as a new one.
+    /// A producer whose state was evicted is treated as new, so its retry is stored twice.
     EvictedProducerAccepted,
-    /// On a full disk, segments are deleted without a trace of their producers.
+    /// On a full disk, segments are deleted without recording that their producer state is lost.
     UnsavedProducersNotRecorded,
-    /// An emptied follower saves its empty producer state as complete.
+    /// A follower whose log was reset saves its empty producer state as if it were complete.
     MissingProducersSnapshotted,
     /// `min.insync.replicas` in a node's configuration file is not enforced.
     FileMinIsrIgnored,
     /// An imported partition ignores the producers of all deleted batches.
     DeletedBatchesCountAsImported,
-    /// A quorum recovery elects from the survivor's ISR without comparing logs.
+    /// A quorum recovery elects leaders from the surviving controller's ISR without comparing logs.
     RecoveryTrustsIsr,
     /// An undelete puts replicas that were out of sync into the ISR.
     UndeleteTrustsAnyLog,
@@ -100,51 +100,54 @@ pub enum Mutant {
     ReplacedBatchAcknowledged,
     /// Demoted followers leave the ISR even if too few members remain.
     DemotionIgnoresMinIsr,
-    /// The detector demotes a slow broker although the others are as slow.
+    /// A slow broker is demoted although the other brokers are just as slow.
     SlowWithoutComparison,
-    /// A controller that has lost most brokers fences them instead of resigning.
+    /// A controller that cannot reach most brokers fences them instead of resigning.
     ControllerNeverResigns,
-    /// A stuck leader gives way to a replica outside the ELR.
+    /// A leader that makes no progress is replaced by a replica outside the ISR and the ELR.
     StuckLeaderYieldsToAny,
-    /// A leader knows no epoch that is only in the bucket.
+    /// A leader does not know the leader epochs whose records are only in the bucket.
     EpochsOnlyLocal,
     /// After a quorum recovery, a leader does not look for newer uploads.
     NewerManifestIgnored,
-    /// A mirror goes on at its end without comparing its last batch and epoch.
+    /// A mirror resumes copying without comparing its last batch and leader epoch with the source.
     LastBatchNotCompared,
-    /// A cut passes over records that the source had compacted, without a comparison.
+    /// A mirror's consistent cut advances over records that the source has compacted, without
+    /// comparing them with the source.
     CompactedCopyTrusted,
-    /// A damaged segment is not uploaded again.
+    /// A segment that is damaged in the bucket is not uploaded again.
     ObjectsNotAudited,
-    /// A group that was ahead of the copy is not imported again.
+    /// A mirror does not retry importing a group whose offsets were ahead of the copied records.
     HeldOffsetsForgotten,
-    /// No partition moves beyond the last whole cut or complete point.
+    /// One stuck partition keeps all others at the last consistent cut or complete restore point.
     OnePartitionHoldsAll,
-    /// The partitions of one transaction are cut at different times.
+    /// A consistent cut includes a transaction on some of its partitions but not on others.
     TransactionsTieNothing,
-    /// A share group stays beyond the cut of a forced promotion.
+    /// A forced promotion does not rewind a share group that is past the truncated log end.
     ShareGroupNotMovedBack,
-    /// Retention applies at once in a restored cluster.
+    /// A restored cluster applies retention at once, ignoring `ottla.restore.retention.hold`.
     RetentionNotHeld,
-    /// A restored standby has no cut.
+    /// A mirror cluster that is restored from a backup loses its consistent cut.
     RestoreDropsCut,
-    /// A journal commit counts before an earlier one of its log has ended.
+    /// A journal sync counts as complete while an earlier sync for the same log is still running.
     CommitsCountOutOfOrder,
-    /// A replay does not create the segment of a roll that a power loss has undone.
+    /// The journal replay does not recreate a new segment whose file a power loss has removed.
     RolledSegmentNotReplayed,
     /// A roll records its new segment as durable before the directory is synced.
     DirectoryChangesAssumedInOrder,
-    /// Followers lose their eligibility to a leader that is down and not yet fenced.
+    /// Followers leave the ISR and lose their eligibility although the only other member is a
+    /// leader that is down and not yet fenced.
     AbsentLeaderKeepsIsr,
-    /// A sync of a segment leaves its tail in memory.
+    /// A segment is synced without first writing the appends that are buffered in memory.
     SyncSkipsTail,
-    /// A tail is kept in memory without reserved disk space.
+    /// Appends are buffered in memory without reserving disk space for them.
     TailWithoutReservation,
-    /// A batch with acks=1 is acknowledged from memory.
+    /// A batch with acks=1 is acknowledged while it is only in the broker's memory.
     LeaderAckFromTail,
     /// A follower reports batches that are only in its memory.
     FollowerReportsTail,
-    /// A network thread writes a log's tail when it counts an acknowledgement.
+    /// A network thread writes a log's buffered appends to disk when it handles a follower's
+    /// acknowledgement.
     AckWritesTail,
 }
 

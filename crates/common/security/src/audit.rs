@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! * The description of a change is never truncated: see [`audit_parts`].
-//! * Only failures are rate-limited, and no tenant can use up the lines of another.
+//! * Only failures are rate-limited, per tenant, so one tenant cannot suppress another's lines.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -22,15 +22,16 @@ use crate::{error::AuthError, principal::Principal};
 
 /// Maximum length of a client-supplied name in the log (guarantee `malformed-input-rejected`).
 const FIELD_BYTES_MAX: usize = 256;
-/// Escaping can make text six times as long, and the logger cuts a line at 16 KiB.
+/// The maximum size of one part of an audit entry. Escaping can make text six times as long, and
+/// the logger truncates a line at 16 KiB.
 const PART_BYTES_MAX: usize = 1024;
 /// The period to which the limits on logged failures apply.
 const WINDOW: Duration = Duration::from_secs(10);
 const FAILURES_PER_TENANT_MAX: usize = 200;
-/// Beyond this many lines in a window, each tenant gets only its first.
+/// After this many logged failures in one window, only the first failure of each tenant is logged.
 const FAILURES_MAX: usize = 2_000;
 
-/// Process-wide, like the log that it protects.
+/// The rate limit on logged failures. It is process-wide because the log is.
 static FAILURES: LazyLock<Mutex<FailureLimit>> = LazyLock::new(Mutex::default);
 
 /// Limits the log lines that clients without permissions can cause (guarantee `bounded-resources`).
@@ -81,8 +82,9 @@ impl FailureLimit {
     }
 }
 
-/// Returns whether to log an attempt that had no effect. Those with the same `identity` are logged
-/// once in ten seconds. The log names a tenant that exceeds its lines, and later gives the count.
+/// Returns whether to log a failed or denied request. Failures with the same `identity` are logged
+/// once in ten seconds. If a tenant exceeds its limit, a warning names the tenant, and a later one
+/// gives the number of suppressed lines.
 pub fn admit_audit_failure(tenant: &Tenant, identity: Option<impl Hash>) -> bool {
     let mut limit = FAILURES.lock().unwrap_or_else(PoisonError::into_inner);
     limit.admit(tenant, identity, Instant::now())
@@ -144,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_flood_of_failures_hides_another_tenant() {
+    fn one_tenants_flood_of_failures_does_not_suppress_the_audit_lines_of_another() {
         let mut limit = FailureLimit::default();
         let now = Instant::now();
         let tenant = |number: usize| Tenant::named(&number.to_string());
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn padding_hides_no_part_of_a_change() {
+    fn a_long_audit_entry_is_split_into_parts_and_never_truncated() {
         assert_eq!(Vec::from_iter(audit_parts("a, b")), [(None, "a, b")]);
         for padding in 0..PART_BYTES_MAX {
             let text = format!("delete {}, retention.ms=1, x=2", "é".repeat(padding));

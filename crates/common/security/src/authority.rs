@@ -8,7 +8,7 @@ use rcgen::{
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// The longest validity that macOS accepts from a private authority.
+/// The longest certificate validity that macOS accepts from a private certificate authority.
 const VALID_DAYS: u32 = 825;
 
 /// A self-signed root certificate with its private key, which issues certificates for development

@@ -32,7 +32,8 @@ impl ClientSecurity {
     /// Reads client properties with the key names of the Java client or of librdkafka.
     ///
     /// # Errors
-    /// A setting is missing, invalid or unsupported, or a key store or trust store cannot be loaded.
+    /// A setting is missing, invalid or unsupported, or a key store or trust store cannot be
+    /// loaded.
     pub fn from_properties(properties: &Properties) -> Result<ClientSecurity, SettingError> {
         let mechanism_key = properties
             .first(&["sasl.mechanism", "sasl.mechanisms"])
@@ -48,7 +49,8 @@ impl ClientSecurity {
     /// `mechanism_key` is the config key that selects the SASL mechanism.
     ///
     /// # Errors
-    /// A setting is missing, invalid or unsupported, or a key store or trust store cannot be loaded.
+    /// A setting is missing, invalid or unsupported, or a key store or trust store cannot be
+    /// loaded.
     pub fn for_listener(
         properties: &Properties,
         name: &str,
@@ -76,27 +78,30 @@ impl ClientSecurity {
         })
     }
 
-    /// Applies changed TLS settings to later connections, which fail while the stores do not load.
+    /// Applies changed TLS settings to new connections. If the new keystore or truststore cannot be
+    /// loaded, new connections fail.
     pub async fn reconfigure_tls(&self, properties: &Properties) {
         if let Some(tls) = &self.tls {
             tls.reconfigure(properties).await;
         }
     }
 
-    /// The counterpart of [`crate::ListenerSecurity::try_stores_first`].
+    /// Marks these as settings for connections to other nodes, which know this node as `host`. From
+    /// now on, changed store files are used only if a test handshake shows that peers accept them.
     pub async fn try_stores_first(&self, host: &str) {
         if let Some(tls) = &self.tls {
             tls.try_stores_first(self.protocol, host).await;
         }
     }
 
-    /// Returns why the store files are not in use, if they are invalid or other nodes would reject them.
+    /// Returns why the current keystore or truststore files are not in use: they are invalid, or
+    /// other nodes would reject them.
     pub fn rejected_stores(&self) -> Option<Arc<SettingError>> {
         self.tls.as_ref()?.rejection()
     }
 
-    /// Reloads changed stores and keeps an OAuth token cached, so that no connection waits for
-    /// either. Drop it to stop.
+    /// Reloads changed TLS stores and keeps an OAuth token cached, so that no connection waits for
+    /// either. Drop the future to stop.
     pub async fn maintain(&self) {
         let stores = async {
             if let Some(tls) = &self.tls {

@@ -1,4 +1,4 @@
-//! The one HTTP client, and the `file:`, `http:` or `https:` URLs of an identity provider.
+//! A minimal HTTP client, and the `file:`, `http:` or `https:` URLs of an OAuth identity provider.
 
 use std::{
     error::Error,
@@ -35,7 +35,8 @@ const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
-/// Why an HTTP request has no usable response. It holds no header and no body.
+/// Why an HTTP request has no usable response. The error includes no header or body, which may be
+/// secret.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     #[error("the URL has no host")]
@@ -168,7 +169,8 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    /// Reads the URL in `key`. As in Kafka, its `ssl.*` settings are JAAS `options`.
+    /// Reads the URL in the config `key`. As in Kafka, the `ssl.*` settings for an `https:` URL
+    /// come from the JAAS `options`.
     pub(crate) fn new(
         properties: &Properties,
         key: &str,

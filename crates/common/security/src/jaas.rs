@@ -19,7 +19,8 @@ pub(crate) fn options(
     properties: &Properties,
     mechanism: Mechanism,
 ) -> Result<Properties, SettingError> {
-    // On a server, a JAAS file takes precedence over an unprefixed value, which Kafka ignores.
+    // On a server, a JAAS file takes precedence over a `sasl.jaas.config` without a listener
+    // prefix, because Kafka ignores such a value.
     let prefers_inline = properties.listener().is_none() || properties.is_overridden(CONFIG_KEY);
     let (key, modules) = match (properties.get(CONFIG_KEY), properties.get(FILE_KEY)) {
         (Some(text), file) if prefers_inline || file.is_none() => (CONFIG_KEY, parse_config(text)),
@@ -51,7 +52,7 @@ pub(crate) fn options(
     }
 }
 
-/// Returns the options in a value of `sasl.jaas.config`. A malformed one has none, and is never used.
+/// Returns the options in a value of `sasl.jaas.config`, or none if the value is malformed.
 pub(crate) fn inline_options(text: &str) -> impl Iterator<Item = Properties> {
     parse_config(text)
         .into_iter()

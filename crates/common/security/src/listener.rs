@@ -127,7 +127,7 @@ impl ListenerSecurity {
     /// Checks, as Kafka does for the inter-broker listener, that a node with the `new` settings and
     /// one with the `current` ones can connect to each other as `host`. Reads files.
     ///
-    /// Current settings that do not work with themselves can be replaced by any.
+    /// If the current settings already fail a handshake, any new settings are accepted.
     ///
     /// # Errors
     /// The handshake fails in either direction, or the new settings do not load.
@@ -150,14 +150,15 @@ impl ListenerSecurity {
         }
     }
 
-    /// The counterpart of [`crate::ClientSecurity::rejected_stores`].
+    /// Returns why the current keystore or truststore files are not in use: they are invalid, or
+    /// other nodes would reject them.
     pub fn rejected_stores(&self) -> Option<Arc<SettingError>> {
         let (tls, _) = self.tls.as_ref()?;
         tls.rejection()
     }
 
-    /// Applies changed TLS settings to later connections, which fail while the stores do not load.
-    /// `ssl.client.auth` and the principal mapping keep their values.
+    /// Applies changed TLS settings to new connections, which fail if the new stores cannot be
+    /// loaded. `ssl.client.auth` and the principal mapping keep their values.
     pub async fn reconfigure_tls(&self, properties: &Properties) {
         if let Some((tls, _)) = &self.tls {
             tls.reconfigure(properties).await;
@@ -182,8 +183,9 @@ impl ListenerSecurity {
         self.sasl.is_none() && !self.requires_certificate
     }
 
-    /// Returns the principal that this listener gives to a node with the same `properties`, which
-    /// connects with `client`. Returns `None` if a token decides it, or the node would be rejected.
+    /// Returns the principal that this node itself would get by connecting to this listener with
+    /// `client`. Returns `None` if the principal comes from an OAuth token, or the certificate does
+    /// not map to one.
     pub fn own_principal(
         &self,
         properties: &Properties,
@@ -239,8 +241,8 @@ impl ListenerSecurity {
     /// Fetches the keys that sign OAUTHBEARER tokens. Call it once before accepting connections.
     ///
     /// # Errors
-    /// The key set cannot be loaded. An HTTP endpoint is retried with exponential backoff first; a file
-    /// is not.
+    /// The key set cannot be loaded. An HTTP endpoint is retried with exponential backoff first; a
+    /// file is not.
     pub async fn load_keys(&self) -> Result<(), SettingError> {
         match self.sasl().and_then(|sasl| sasl.validator()) {
             Some(validator) => validator.load().await,

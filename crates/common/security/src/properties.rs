@@ -60,7 +60,7 @@ impl Properties {
         }
     }
 
-    /// Returns the values of `other`, in the scope of `self`.
+    /// Returns the values of `other` with the listener and mechanism prefixes of `self`.
     pub(crate) fn with_values_of(&self, other: &Properties) -> Properties {
         Properties {
             values: Arc::clone(&other.values),
@@ -111,7 +111,8 @@ impl Properties {
         }
     }
 
-    /// Returns the most specific form of a key that is set, or its most specific form if none is.
+    /// Returns `key` with the most specific prefix under which it is set, for example
+    /// `listener.name.internal.ssl.key.password`. If it is unset, uses the most specific prefix.
     fn full_key(&self, key: &str) -> String {
         let prefixes = self.prefixes.iter().rev().map(String::as_str).chain([""]);
         let mut keys = prefixes.map(|prefix| format!("{prefix}{key}"));

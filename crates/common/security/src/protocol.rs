@@ -36,7 +36,7 @@ impl SecurityProtocol {
     }
 }
 
-/// A text that names no [`SecurityProtocol`].
+/// The error for a string that is not the name of a [`SecurityProtocol`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name:?} is not a security protocol: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")]
 pub struct UnknownProtocol {
@@ -109,7 +109,7 @@ impl Mechanism {
     }
 }
 
-/// A text that names no [`Mechanism`].
+/// The error for a string that is not the name of a supported SASL [`Mechanism`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "SASL mechanism {name}{} is not supported: use one of {}",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::{jaas, properties::Properties};
 
-/// Something outside the properties that one of them names.
+/// A file or URL that a config property refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reference {
     /// A key store, a trust store or a JAAS file.
@@ -14,8 +14,8 @@ pub enum Reference {
 }
 
 impl Properties {
-    /// Returns the files and URLs with the keys that name them, whatever prefix those have. It
-    /// includes the stores among the options of a JAAS config.
+    /// Returns every file and URL that the properties refer to, each with the key that names it.
+    /// This includes keys with a listener prefix, and stores in the options of a JAAS config.
     pub fn references(&self) -> Vec<(&str, Reference)> {
         let mut found = Vec::new();
         for (key, value) in self.iter() {

@@ -38,8 +38,9 @@ impl Stream {
         Stream::Tls(Box::new(stream))
     }
 
-    /// Waits for the first bytes, and returns whether they begin [`HTTP2_PREFACE`]; `None` if the peer
-    /// has closed. Consumes nothing. As a Kafka frame length, the preface would mean 1.3 GB.
+    /// Waits for the first bytes without consuming them, and returns whether they begin
+    /// [`HTTP2_PREFACE`], or `None` if the peer has closed. No valid Kafka request starts like the
+    /// preface, which would be a frame length of 1.3 GB.
     ///
     /// # Errors
     /// Reading from the socket or decrypting the first TLS record failed.

@@ -74,7 +74,7 @@ async fn only_the_right_password_logs_in() {
 }
 
 #[tokio::test]
-async fn scram_checks_its_own_nonce() {
+async fn a_scram_login_fails_if_the_nonce_changes_during_the_exchange() {
     let extend_nonce = |message| {
         String::from_utf8(message)
             .unwrap()

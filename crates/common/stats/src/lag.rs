@@ -4,10 +4,10 @@ use std::{iter::Sum, sync::Arc};
 
 use ottla_types::{GroupState, GroupType, Reported};
 
-/// How far committed offsets are behind. A sum adds the records and keeps the highest age.
+/// Consumer lag in records and in seconds. Summing lags adds the records and keeps the highest age.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Lag {
-    /// The offsets from the committed offset to the high watermark.
+    /// The high watermark minus the committed offset.
     pub records: u64,
     /// The age of the first unconsumed record batch by its timestamp, or 0 if there is none.
     pub seconds: f64,
@@ -58,8 +58,8 @@ pub struct GroupLag {
     pub lag: Lag,
     /// The number of partitions that `lag` omits. Unless it is zero, `lag` is a lower bound.
     pub unknown_partitions: usize,
-    /// The partitions that the group reads, sorted by topic and index. On a coordinator with very
-    /// many partitions without a commit, some of those count only in `unknown_partitions`.
+    /// The partitions that the group reads, sorted by topic and index. If very many partitions have
+    /// no committed offset, some of them are omitted here and only counted in `unknown_partitions`.
     pub partitions: Vec<PartitionLag>,
     /// Up to 90 samples, oldest first. The history restarts when the coordinator moves.
     pub history: Vec<LagSample>,

@@ -37,8 +37,8 @@ pub struct ThroughputSample {
 /// The size and recent traffic of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct TopicStats {
-    /// The offsets from log start to high watermark. Compaction and transaction markers make this
-    /// more than the number of records.
+    /// The high watermarks minus the log start offsets. With compaction or transaction markers this
+    /// is more than the number of records.
     pub records: u64,
     /// The size of the leaders' logs, which is one copy of the data.
     pub size_bytes: u64,

@@ -1,4 +1,5 @@
-//! Retry delays that grow with the number of consecutive failures. Reads no clock and no randomness.
+//! Retry delays that grow with the number of consecutive failures. Reads no clock and no
+//! randomness.
 
 use std::time::Duration;
 
@@ -57,8 +58,8 @@ impl Backoff {
         delay
     }
 
-    /// Like [`Backoff::next_delay`], but `random`, from 0 to 1, selects 80 to 100 % of the delay. So
-    /// jitter never exceeds the maximum.
+    /// Like [`Backoff::next_delay`] with jitter: `random`, from 0 to 1, scales the delay to between
+    /// 80 and 100 %. So the result never exceeds the maximum delay.
     pub fn next_jittered(&mut self, random: f64) -> Duration {
         self.next_delay().mul_f64(0.8 + 0.2 * random)
     }

@@ -1,12 +1,14 @@
-//! Tells a failure that persists from one that the next retry overcomes. Reads no clock.
+//! Decides when a failing, retried operation deserves a warning in the log. Reads no clock.
 
-/// Failures that are further apart than this are unrelated.
+/// A failure that comes this long after the previous one starts a new series of failures.
 const GAP_MS: u64 = 10_000;
-/// Longer than a failover, during which failed calls are normal.
+/// How long an operation must keep failing before the first warning. This is longer than a
+/// failover, during which failed calls are normal.
 const FIRST_WARNING_MS: u64 = 5_000;
 const WARNING_INTERVAL_MS: u64 = 60_000;
 
-/// The recent failures of one operation that is retried. Times are milliseconds of a monotonic clock.
+/// The recent failures of one operation that is retried. Times are milliseconds of a monotonic
+/// clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RepeatedFailure {
     last_ms: Option<u64>,
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_failure_that_persists_is_worth_a_warning() {
+    fn only_a_failure_that_persists_causes_a_warning() {
         let mut failure = RepeatedFailure::default();
         let seconds = (0..3).chain(20..100);
         let warned = seconds.filter(|second| failure.on_failure(second * 1_000));

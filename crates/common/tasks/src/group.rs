@@ -28,14 +28,14 @@ impl TaskGroup {
         self.spawn_on(task, &Handle::current());
     }
 
-    /// Runs a task on `runtime`. The result can end it before the group stops.
+    /// Runs a task on `runtime`. The returned handle can abort the task before the group stops.
     pub fn spawn_on(&self, task: Task, runtime: &Handle) -> AbortHandle {
         let supervised = self.supervisor.run(task, self.stop.clone());
         self.tracker.spawn_on(supervised, runtime).abort_handle()
     }
 
-    /// Returns the tracker for the tasks of single connections and requests. They have no status or
-    /// policy, and must end by themselves when the group stops.
+    /// Returns the tracker for short-lived tasks, such as those of one connection or request. Such
+    /// tasks are not supervised, and must end by themselves when the group stops.
     pub fn tracker(&self) -> &TaskTracker {
         &self.tracker
     }

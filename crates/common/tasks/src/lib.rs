@@ -1,10 +1,11 @@
-//! Background tasks with a name, a status and a failure policy, and the delays and timeouts of retries.
+//! Background tasks with a name, a status and a failure policy, and the delays and timeouts of
+//! retries.
 //!
 //! A component describes each long-lived loop as a [`Task`] and spawns it in its [`TaskGroup`]. The
 //! groups of a node share one [`Supervisor`], which applies the policies and keeps the statuses.
 //!
 //! # Invariant
-//! No task fails in silence: the process aborts, or the task is restarted and that is counted.
+//! No task fails unnoticed: either the process aborts, or the task is restarted and counted.
 
 mod backoff;
 mod failures;

@@ -1,4 +1,4 @@
-//! Tells the server's panic hook whether a panic will be handled. The hook aborts on any other.
+//! Tells the server's panic hook whether a panic will be caught. If not, the hook aborts.
 
 use std::{
     cell::Cell,
@@ -14,13 +14,15 @@ pub fn panics_are_caught() -> bool {
     CAUGHT.get()
 }
 
-/// Marks a thread of a runtime that serves connections. There tokio catches a panic, which fails
-/// only one connection or request. A [`crate::Task`] on such a thread still follows its policy.
+/// Marks the current thread as one on which a panic does not abort the process. This is for threads
+/// that serve connections, where tokio catches a panic and only one connection or request fails.
+/// A [`crate::Task`] on such a thread still follows its failure policy.
 pub fn catch_panics_on_this_thread() {
     CAUGHT.set(true);
 }
 
-/// Runs `job`, whose panic does not abort the process. What it shares must stay usable if it does.
+/// Runs `job` and catches its panic instead of aborting the process. Any state that the job shares
+/// with other code must stay usable after a panic.
 ///
 /// # Errors
 /// The job panicked. The error is the panic's payload.

@@ -18,15 +18,16 @@ use crate::{
 };
 
 const RESTART_DELAY_MIN: Duration = Duration::from_millis(100);
-/// A task that has run for this long starts again with the shortest delay.
+/// The longest delay before restarting a task. If a task ran this long before it panicked, its
+/// backoff is reset.
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// The status of all tasks with one name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TaskStatus {
-    /// How many run now. One that is done, or waits for its restart, does not count.
+    /// How many tasks with this name are running, not counting those that wait for a restart.
     pub running: usize,
-    /// How often one has panicked and was scheduled for a restart.
+    /// How often a task with this name has panicked and was scheduled for a restart.
     pub restarts: u64,
 }
 
@@ -36,7 +37,7 @@ pub struct Supervisor {
     statuses: Arc<Mutex<BTreeMap<&'static str, TaskStatus>>>,
 }
 
-/// The failure of a vital task.
+/// How a vital task failed. A vital task is one whose failure aborts the process.
 #[derive(Debug, PartialEq, Eq)]
 enum Fatal {
     Panicked,
@@ -102,7 +103,8 @@ impl Supervisor {
         }
     }
 
-    /// Does not use [`catch_panic`], so that the panic hook may abort before the stack unwinds.
+    /// Runs a vital task. This does not use [`catch_panic`], so that the panic hook can abort the
+    /// process before the stack unwinds.
     async fn run_once(
         &self,
         name: &'static str,
@@ -182,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stop_drops_a_task_unless_it_stops_itself() {
+    async fn stopping_a_group_drops_its_tasks_except_those_that_stop_themselves() {
         let stop = CancellationToken::new();
         let began = Instant::now();
         stop.cancel();

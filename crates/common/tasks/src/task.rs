@@ -26,14 +26,14 @@ pub(crate) enum Shutdown {
 }
 
 impl Task {
-    /// A task that must run until it is stopped. If it panics or returns earlier, the process aborts:
-    /// without it the node would look healthy and keep its leaderships while not working.
+    /// A task that must run until it is stopped. If it panics or returns earlier, the process
+    /// aborts: without it the node would look healthy and keep its leaderships while not working.
     pub fn vital(name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> Task {
         Task::new(name, Policy::Vital(work.boxed()))
     }
 
-    /// Like [`Task::vital`], but it returns when its work is done or has ended for a reason that is
-    /// reported elsewhere, such as a failed disk.
+    /// A task whose panic aborts the process, but which may return: when its work is done, or has
+    /// ended for a reason that is reported elsewhere, such as a failed disk.
     pub fn vital_until_done(
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
@@ -41,8 +41,8 @@ impl Task {
         Task::new(name, Policy::VitalUntilDone(work.boxed()))
     }
 
-    /// A task that the node can do without for a while. After a panic, `start` is called again, with
-    /// a backoff. It returns when its work is done.
+    /// A task that the node can do without for a while. After a panic, `start` is called again,
+    /// with a backoff. The task may return when its work is done.
     pub fn restarted<F>(name: &'static str, mut start: impl FnMut() -> F + Send + 'static) -> Task
     where
         F: Future<Output = ()> + Send + 'static,
@@ -58,15 +58,15 @@ impl Task {
         }
     }
 
-    /// Declares that the work watches its group's token and returns by itself. Otherwise it is
-    /// dropped when the group stops.
+    /// Declares that the task watches its group's cancellation token and returns by itself. By
+    /// default, a task's future is dropped when the group stops.
     pub fn stops_itself(mut self) -> Task {
         self.shutdown = Shutdown::Awaited;
         self
     }
 
-    /// Returns the work alone, for the simulator and tests. It needs no runtime, and every failure is
-    /// a panic of the caller, also the return of a vital task.
+    /// Returns the task's future without supervision, for the simulator and tests. The future needs
+    /// no runtime. Panics propagate to the caller, and the future panics if a vital task returns.
     pub fn unsupervised(self) -> BoxFuture<'static, ()> {
         let name = self.name;
         match self.policy {

@@ -1,5 +1,5 @@
-//! Common times for periodic work. Waking a thread costs far more than most of that work, so the
-//! tasks of an idle node wake together.
+//! Aligns periodic work to shared tick times, so that the tasks of an idle node wake together.
+//! Waking a thread costs far more CPU time than most periodic work does.
 
 use std::{sync::LazyLock, time::Duration};
 
@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Returns the next multiple of `period`, counted from one instant for the whole process. It is at most
-/// `period` away.
+/// Returns the next multiple of `period`, counted from one instant for the whole process. It is at
+/// most `period` away.
 pub fn next_tick(period: Duration) -> Instant {
     let origin = *ORIGIN;
     let now = Instant::now();
@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tick_of_a_long_period_is_also_one_of_its_divisors() {
+    fn ticks_of_a_long_period_coincide_with_ticks_of_a_period_that_divides_it() {
         let period = Duration::from_millis(200);
         let before = Instant::now();
         let short = next_tick(period);

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-/// How many times longer than a call its timeout should be.
+/// The timeout aims to be this many times the duration of recent calls.
 const MARGIN: u32 = 3;
-/// A fast call removes one part in this many of the timeout's excess.
+/// After a fast call, the timeout shrinks by its distance from the target, divided by this number.
 const SHRINK_DIVISOR: u32 = 4;
 
 /// The timeout of a repeated call to one peer.
 ///
-/// No single call more than doubles it, so one stall does not delay the detection of a later failure.
+/// One call at most doubles the timeout, so a single stall barely delays detecting a later failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AdaptiveTimeout {
     min: Duration,
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_double_it_up_to_the_maximum() {
+    fn each_timed_out_call_doubles_the_timeout_up_to_the_maximum() {
         let mut timeout = timeout();
         let grown = [(); 5].map(|()| {
             timeout.on_timeout();
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn it_follows_slow_responses_and_returns_to_the_minimum() {
+    fn the_timeout_grows_with_slow_responses_and_returns_to_the_minimum() {
         let mut timeout = timeout();
         assert_eq!(after(&mut timeout, [30, 200, 200]), [100, 200, 400]);
         assert_eq!(after(&mut timeout, [200, 200, 1]), [600, 600, 475]);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn one_stall_only_doubles_it() {
+    fn one_very_slow_response_at_most_doubles_the_timeout() {
         assert_eq!(after(&mut timeout(), [60_000, 1]), [200, 175]);
     }
 }

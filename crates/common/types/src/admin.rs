@@ -21,15 +21,15 @@ named_enum!(
     MirrorAction {
         /// Starts a new mirror.
         Create = "create",
-        /// Changes its options.
+        /// Changes the mirror's options.
         Alter = "alter",
-        /// Stops copying.
+        /// Stops copying from the source until the mirror is resumed.
         Pause = "pause",
         /// Continues copying, which also cancels a promotion.
         Resume = "resume",
         /// Accepts the loss of the records that the source deleted before they were copied.
         AcceptGaps = "accept-gaps",
-        /// Begins a promotion.
+        /// Begins a promotion, which ends the copying and makes the mirror's topics writable.
         Promote = "promote",
         /// Deletes the mirror, and its topics unless they were promoted.
         Delete = "delete",
@@ -39,11 +39,13 @@ named_enum!(
 named_enum!(
     /// Whether a promotion waits for the source, and which of the copied records it keeps.
     PromotionMode {
-        /// Waits until the source is quiet.
+        /// Waits until writes to the source have stopped and all its records are copied.
         Planned = "planned",
-        /// Takes the last cut, without the source.
+        /// Does not wait for the source. Truncates the copies to the last consistent cut, at which
+        /// every transaction is whole or absent.
         Forced = "forced",
-        /// Like `Forced`, but takes whatever has been copied.
+        /// Does not wait for the source, and keeps all copied records, even without a consistent
+        /// cut.
         Incomplete = "incomplete",
     }
 );
@@ -51,13 +53,13 @@ named_enum!(
 named_enum!(
     /// A mirror's state as DescribeMirrors reports it, without the mode of a promotion.
     MirrorStage {
-        /// It follows the source.
+        /// The mirror copies new records from its source.
         Copying = "copying",
-        /// It copies nothing until it is resumed.
+        /// The mirror copies nothing until it is resumed.
         Paused = "paused",
         /// A promotion has begun.
         Promoting = "promoting",
-        /// Its topics are writable. This is final.
+        /// The mirror's topics are writable. This state is final.
         Promoted = "promoted",
     }
 );
@@ -65,26 +67,30 @@ named_enum!(
 named_enum!(
     /// Whether a partition's move cannot be made, is in progress, or has yet to start.
     MoveState {
-        /// It cannot be made.
+        /// The move cannot be made at present.
         Blocked = "blocked",
-        /// It is in progress.
+        /// The move is in progress.
         Moving = "moving",
-        /// It has yet to start.
+        /// The move has not started yet.
         Planned = "planned",
     }
 );
 
 named_enum!(
-    /// A condition of a broker that placement and elections respect. It outlasts restarts, also on new
-    /// disks, which cannot be told from disks that are not mounted.
+    /// A flag on a broker that affects replica placement and leader elections. It survives
+    /// restarts,
+/// even with empty disks, because a new disk cannot be told from a disk that is not mounted.
     BrokerFlag {
-        /// It leads only if no other replica can, and is not declared lost.
+        /// The broker leads a partition only if no other replica can, and is never declared lost.
         Maintenance = "maintenance",
-        /// Its replicas move away. It is removed once it has none and has stopped.
+        /// The broker's replicas are moved away. It is unregistered once it has none and has
+        /// stopped.
         Decommissioning = "decommissioning",
-        /// It has been down for `ottla.balancer.repair.delay.ms`. Ends when it is unfenced.
+        /// The broker has been down for `ottla.balancer.repair.delay.ms`. Unfencing clears the
+        /// flag.
         Lost = "lost",
-        /// `cordoned.log.dirs` covers all its working directories (KIP-1066). The broker sets this.
+        /// `cordoned.log.dirs` covers all the broker's working log directories (KIP-1066). The
+        /// broker sets this flag itself.
         Cordoned = "cordoned",
     }
 );
@@ -92,21 +98,21 @@ named_enum!(
 named_enum!(
     /// Why a broker, or one of its disks, is demoted.
     DemotionCause {
-        /// Its syncs take much longer than those of the other brokers.
+        /// The disk's syncs take much longer than those of the other brokers.
         SlowDisk = "slow disk",
-        /// A write or a sync does not end.
+        /// A write or a sync does not complete.
         HungDisk = "hung disk",
-        /// A shard handles no messages.
+        /// One of the broker's shard threads has stopped handling messages.
         Blocked = "blocked",
-        /// Round trips to or from it take much longer than those between the other brokers.
+        /// Round trips to or from the broker take much longer than those between the other brokers.
         SlowResponses = "slow responses",
-        /// Calls to or from it get no response.
+        /// Calls to or from the broker get no response.
         Unreachable = "unreachable",
     }
 );
 
 impl DemotionCause {
-    /// Returns whether something makes no progress at all.
+    /// Returns whether the broker or disk makes no progress at all, as opposed to being slow.
     pub const fn is_hang(self) -> bool {
         match self {
             DemotionCause::HungDisk | DemotionCause::Blocked | DemotionCause::Unreachable => true,
@@ -114,34 +120,34 @@ impl DemotionCause {
         }
     }
 
-    /// Returns whether this is a hang and `other` is not.
+    /// Returns whether this cause is more severe than `other`: a hang, where `other` is slowness.
     pub const fn outweighs(self, other: DemotionCause) -> bool {
         self.is_hang() && !other.is_hang()
     }
 }
 
 named_enum!(
-    /// What keeps a running broker from doing its work, from worst to least.
+    /// Why a running broker is degraded. The variants are ordered from most to least severe.
     DegradationKind {
-        /// A call to one of its disks has hung for a session timeout.
+        /// An operation on one of the broker's disks has hung for a session timeout.
         StalledDisk = "stalled disk",
-        /// One of its shards has handled nothing for a session timeout.
+        /// One of the broker's shard threads has handled no message for a session timeout.
         Blocked = "blocked",
-        /// The controller has demoted it.
+        /// The controller has demoted the broker for being slow or partly unreachable.
         Demoted = "demoted",
-        /// The controller has demoted one of its several disks.
+        /// The controller has demoted one disk of a broker that has several.
         DemotedDisk = "demoted disk",
     }
 );
 
 named_enum!(
-    /// What a broker's own load can use up.
+    /// A resource that a broker's own workload can saturate.
     SaturatedResource {
         /// The bandwidth or the operations of a log directory.
         Disk = "disk",
-        /// Its cores, or the CPU quota of its container.
+        /// The broker's cores, or the CPU quota of its container.
         Cpu = "cpu",
-        /// The bandwidth of its network interface.
+        /// The bandwidth of the broker's network interface.
         Network = "network",
     }
 );
@@ -151,7 +157,7 @@ named_enum!(
     LinkState {
         /// A ping has had no response for a session timeout.
         Silent = "silent",
-        /// No ping has ended yet, or the present one is late.
+        /// No ping has completed yet, or the response to the current ping is late.
         Unknown = "unknown",
         /// The pings get responses.
         Up = "up",
@@ -159,33 +165,36 @@ named_enum!(
 );
 
 named_enum!(
-    /// What the balancer reports of a broker. One that is simply up has no condition.
+    /// A condition of a broker, as the balancer reports it. A healthy broker has none.
     BrokerCondition {
-        /// It is fenced or shutting down, or has an offline log directory.
+        /// The broker is fenced or shutting down, or has an offline log directory.
         Down = "down",
-        /// It has no disk space.
+        /// The broker has no free disk space.
         Full = "full",
-        /// It has lost its roles for lack of progress: see [`DemotionCause`].
+        /// The broker has lost its leaderships for being slow or unreachable: see
+        /// [`DemotionCause`].
         Demoted = "demoted",
-        /// One of its several disks is demoted.
+        /// One disk of a broker that has several is demoted.
         DemotedDisk = "demoted disk",
-        /// It has [`BrokerFlag::Maintenance`].
+        /// The broker is in maintenance mode ([`BrokerFlag::Maintenance`]).
         Maintenance = "maintenance",
-        /// It has [`BrokerFlag::Decommissioning`].
+        /// The broker's replicas are being moved away ([`BrokerFlag::Decommissioning`]).
         Decommissioning = "decommissioning",
-        /// It has [`BrokerFlag::Lost`].
+        /// The broker has been down long enough to be replaced ([`BrokerFlag::Lost`]).
         Lost = "lost",
-        /// It has [`BrokerFlag::Cordoned`].
+        /// The broker accepts no new replicas ([`BrokerFlag::Cordoned`]).
         Cordoned = "cordoned",
-        /// No other broker gets a response from it.
+        /// No other broker gets a response from this broker.
         Unreachable = "unreachable",
-        /// One of its disks has failed.
+        /// One of the broker's disks has failed.
         FailedDisk = "failed disk",
-        /// It is decommissioning, and has no replicas left.
+        /// The broker is being decommissioned, and has no replicas left.
         Drained = "drained",
-        /// It is decommissioning, but stays registered while it is a voter.
+        /// The broker is being decommissioned, but stays registered because its node is a voter of
+        /// the controller quorum.
         Voter = "voter",
-        /// It is decommissioning, and has logs of deleted topics, which are not moved.
+        /// The broker is being decommissioned, but still has logs of soft-deleted topics, which are
+        /// not moved.
         HasDeletedTopics = "has deleted topics",
     }
 );

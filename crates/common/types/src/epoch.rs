@@ -72,12 +72,14 @@ epoch!(
 );
 
 impl LeaderEpoch {
-    /// A distance between leader epochs that takes more than elections. Controllers skip at least twice
-    /// as many when their metadata has gone back in time (guarantees `safe-quorum-recovery`,
-    /// `ids-never-reused`), and so do restores and promotions.
+    /// The smallest gap between two leader epochs that counts as a deliberate jump rather than a
+    /// series of elections. The epoch jumps by at least twice this after a restore, a mirror's
+    /// promotion, or a recovery from older metadata, so that no epoch is used twice (guarantees
+    /// `safe-quorum-recovery` and `ids-never-reused`).
     pub const JUMP_MIN: u16 = 5_000;
 
-    /// Returns whether this epoch is later than `earlier`, without a jump between them.
+    /// Returns whether this epoch follows `earlier` through ordinary elections: it is higher, by
+    /// less than [`LeaderEpoch::JUMP_MIN`].
     pub fn follows_by_elections(self, earlier: LeaderEpoch) -> bool {
         (1..i32::from(LeaderEpoch::JUMP_MIN)).contains(&(self.get() - earlier.get()))
     }

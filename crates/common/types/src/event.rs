@@ -8,20 +8,20 @@ use crate::name::names;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EventKind {
-    /// The state of a node, such as a start or a fencing.
+    /// A node changed its state, for example by starting or being fenced.
     #[default]
     Node,
-    /// The active controller.
+    /// The active controller changed.
     Controller,
-    /// A broker's contact with the controller quorum.
+    /// A broker lost or regained contact with the controller quorum.
     Quorum,
-    /// The leader of partitions.
+    /// Partitions changed their leader.
     Leader,
-    /// The ISR of partitions.
+    /// The ISR of partitions changed.
     Isr,
-    /// The members or the assignment of a group.
+    /// The members or the assignment of a group changed.
     Rebalance,
-    /// Whatever an administrative request has changed.
+    /// An administrative request changed something, such as a topic or an ACL.
     Admin,
 }
 
@@ -52,7 +52,7 @@ impl EventKind {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// It needs no attention.
+    /// The event needs no attention.
     #[default]
     Info,
     /// Something went wrong, and the cluster continues.
@@ -67,13 +67,13 @@ names!(Severity {
     Critical = "critical",
 });
 
-/// Events that share a limit, so that a flood in one class hides nothing in another (guarantee
-/// `tenant-fairness`). The discriminant is the index of the class's memory pool on a broker.
+/// A class of events with its own memory limit, so that a flood of one class evicts no event of
+/// another. The discriminant is the index of the class's memory pool on a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EventClass {
-    /// Changes of nodes and of the quorum, and critical changes of leaders.
+    /// Changes of nodes and of the quorum, and critical leader changes such as unclean elections.
     Failure = 0,
-    /// Other elections, and ISR changes.
+    /// Leader elections that are not critical, and ISR changes.
     Partition = 1,
     /// Rebalances of groups.
     Rebalance = 2,

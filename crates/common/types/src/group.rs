@@ -10,11 +10,11 @@ pub enum GroupType {
     /// JoinGroup and SyncGroup; one member computes the assignment.
     #[default]
     Classic,
-    /// KIP-848.
+    /// The consumer group protocol, in which the coordinator computes the assignment (KIP-848).
     Consumer,
-    /// KIP-932.
+    /// A share group, whose members acknowledge individual records (KIP-932).
     Share,
-    /// KIP-1071.
+    /// A Kafka Streams group, to whose members the coordinator assigns tasks (KIP-1071).
     Streams,
 }
 
@@ -34,7 +34,8 @@ pub enum GroupState {
     PreparingRebalance,
     /// A classic group waits for its leader's assignment.
     CompletingRebalance,
-    /// A streams group's topology cannot be laid out on the existing topics.
+    /// A streams group cannot assign tasks, because its topics are missing or do not fit its
+    /// topology.
     NotReady,
     /// The target assignment is older than the group's epoch.
     Assigning,
@@ -63,7 +64,7 @@ mod tests {
     use crate::name::Reported;
 
     #[test]
-    fn a_known_name_equals_only_its_value() {
+    fn a_reported_group_state_with_a_known_name_equals_only_that_state() {
         for (name, state) in GroupState::NAMES.into_iter().zip(GroupState::ALL) {
             let reported = Reported::<GroupState>::from_name(name);
             assert_eq!(reported.to_string(), name);
@@ -76,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_name_is_shown_as_it_came_and_equals_no_value() {
+    fn an_unknown_reported_name_is_displayed_unchanged_and_equals_no_variant() {
         for name in ["", "empty", "Empty ", "Hibernating"] {
             let reported = Reported::<GroupState>::from_name(name);
             assert_eq!(format!("{reported:12}"), format!("{name:12}"));

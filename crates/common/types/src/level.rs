@@ -15,8 +15,8 @@ impl Level {
     /// The feature's name in the metadata and in Kafka's protocol.
     pub const FEATURE: &str = "ottla.version";
 
-    /// The oldest formats, which stay readable. No cluster runs at this level, but every metadata log
-    /// starts at it.
+    /// The oldest formats, which stay readable. No cluster runs at this level, but every metadata
+    /// log starts at it.
     pub const V1: Level = Level(1);
     /// The formats of Ottla 0.3.0.
     pub const V2: Level = Level(2);
@@ -41,12 +41,12 @@ pub struct Levels {
 }
 
 impl Levels {
-    /// What this binary supports by default.
+    /// The feature levels that this binary supports by default.
     pub const STABLE: Levels = Levels {
         min: Level::V2,
         max: Level::V3,
     };
-    /// What it supports with `ottla.unstable.levels.enable`: one level more.
+    /// What this binary supports with `ottla.unstable.levels.enable`: one level more.
     pub const UNSTABLE: Levels = Levels {
         min: Levels::STABLE.min,
         max: Level(Levels::STABLE.max.0 + 1),
@@ -55,7 +55,7 @@ impl Levels {
     /// Checks that the range contains `level`.
     ///
     /// # Errors
-    /// It does not.
+    /// Fails if `level` is outside the range.
     pub fn check(self, level: Level) -> Result<(), UnsupportedLevel> {
         let supported = self;
         if (self.min..=self.max).contains(&level) {
@@ -75,7 +75,7 @@ impl fmt::Display for Levels {
     }
 }
 
-/// A node has met a finalized level outside its range.
+/// The cluster's finalized feature level is outside the range that this node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(deny_unknown_fields)]
 #[error(
@@ -86,7 +86,7 @@ impl fmt::Display for Levels {
 pub struct UnsupportedLevel {
     /// The finalized level.
     pub level: Level,
-    /// The node's range.
+    /// The feature levels that the node supports.
     pub supported: Levels,
 }
 

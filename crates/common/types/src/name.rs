@@ -1,4 +1,5 @@
-//! Enums whose values travel as names, and the names that this version does not know.
+//! Enums that the APIs carry as strings, and the handling of strings that this version does not
+//! know.
 //!
 //! Each enum has one table of names, which serves both directions. Apache Kafka or a newer node may
 //! send a name that is not in it, so parsing is fallible, and [`Reported`] keeps such a name.
@@ -62,7 +63,7 @@ pub(crate) use names;
 /// A value that another node has reported by name. It displays as the name that arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reported<T> {
-    /// The name is in the table, in exactly this spelling.
+    /// The name exactly matches that of a variant of `T`.
     Known(T),
     /// Any other name, which equals no value of `T`. It is empty if the node sent none.
     Unknown(String),

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn distance_is_signed() {
+    fn the_distance_between_two_offsets_can_be_negative() {
         let a = Offset::saturating(3);
         let b = Offset::saturating(10);
         assert_eq!(b.since(a), 7);

@@ -1,7 +1,8 @@
-//! Estimates what a regular expression costs to compile, which no limit of the `regex` crate bounds.
+//! Estimates what a regular expression costs to compile, which no limit of the `regex` crate
+//! bounds.
 
-/// Returns an upper bound of the character classes in which case is ignored. Each can take
-/// milliseconds to compile.
+/// Returns an upper bound on a pattern's number of case-insensitive character classes. Each can
+/// take milliseconds to compile.
 pub fn folded_classes(text: &str) -> usize {
     let ignores_case = text.split("(?").skip(1).any(|group| {
         let mut flags = group.chars().take_while(char::is_ascii_alphabetic);

@@ -1,4 +1,5 @@
-//! The kinds of stray partitions. The kind is part of a stray's id, so that a directory's name tells it.
+//! The kinds of stray partitions: records that a broker keeps on disk but does not serve. The kind
+//! is encoded in the stray's id, so it can be read from the directory name.
 
 use uuid::Uuid;
 
@@ -8,15 +9,17 @@ pub enum StrayKind {
     /// A log that is neither assigned to the broker nor known to be deleted (guarantee
     /// `no-unrequested-deletion`).
     WholeLog,
-    /// The end of a log that a follower truncated after an outage. An unclean election gave the
-    /// records up, or two other replicas lack them too, as they do with unacknowledged writes
-    /// (guarantee `safe-truncation`).
+    /// Records that a follower truncated after an outage, where the truncation has an explanation:
+    /// an unclean election discarded them, or two other replicas lack them too, which is normal for
+    /// unacknowledged writes (guarantee `safe-truncation`).
     Truncated,
-    /// Like `Truncated`, with neither explanation.
+    /// Records that a follower truncated after an outage, although there was no unclean election
+    /// and they may have been acknowledged.
     PossibleLoss,
 }
 
-/// The first halves of the ids. They are of UUID version 8, which no random id has (RFC 9562).
+/// The upper 64 bits of a stray's id encode its kind. These values give UUID version 8, which no
+/// random topic id has (RFC 9562).
 const TRUNCATED: u64 = 0x8000;
 const POSSIBLE_LOSS: u64 = 0x8001;
 

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 /// `no-early-expiry`).
 pub const CLOCK_TOLERANCE_MS: u64 = 30_000;
 
-/// Returns how long a node must have run before it expires, by a stored timestamp, something that
-/// is kept for `retention_ms`. Clients use this time to return after an outage.
+/// Returns how long after its start a node waits before it expires state that is kept for
+/// `retention_ms`, such as committed offsets. The wait lets clients return after a long outage.
 pub fn restart_grace_ms(retention_ms: u64) -> u64 {
     (retention_ms / 4).min(30 * 60_000)
 }
@@ -52,9 +52,9 @@ impl fmt::Display for WallClockMs {
 /// `no-early-expiry`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimeBounds {
-    /// The time that has certainly been reached, or zero if none is known. Data expires by it.
+    /// A lower bound of the true time, or zero if none is known. Expiry is checked against it.
     pub earliest: WallClockMs,
-    /// The time that has not been passed. A period for which data must be kept starts at it.
+    /// An upper bound of the true time. A retention period that starts now is counted from it.
     pub latest: WallClockMs,
 }
 
@@ -70,16 +70,16 @@ impl From<WallClockMs> for TimeBounds {
 /// The time on one node, corrected by the clocks of the other nodes (guarantee `no-early-expiry`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterTime {
-    /// The time for timestamps: the node's wall clock, unless the cluster contradicts it.
+    /// The time for new timestamps: the node's wall clock, unless the other nodes' clocks disagree.
     pub timestamp: WallClockMs,
-    /// The times for deleting data.
+    /// The lower and upper bounds of the true time, which decide when data may be deleted.
     pub bounds: TimeBounds,
     /// How far the node's wall clock is ahead of the cluster's; negative if it is behind.
     pub skew_ms: i64,
 }
 
 impl ClusterTime {
-    /// Returns how far the time by which data expires trails the time for timestamps.
+    /// Returns by how many milliseconds the clock used for expiry is behind the one for timestamps.
     pub fn expiry_lag_ms(&self) -> u64 {
         u64::try_from(self.timestamp.0.saturating_sub(self.bounds.earliest.0)).unwrap_or(0)
     }

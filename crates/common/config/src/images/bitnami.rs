@@ -11,14 +11,15 @@ use crate::{
 };
 
 const MOUNTED_DIRECTORY: &str = "/bitnami/kafka/config";
-/// That image copies the mounted directory over this one.
+/// The config directory inside Bitnami's image, which copies the mounted files here at startup.
 pub(super) const CONFIG_DIRECTORY: &str = "/opt/bitnami/kafka/config";
 pub(super) const IGNORED_BESIDE_FILE: &str = "Bitnami's image ignores this variable beside a \
     mounted server.properties: remove it, and configure that in the file";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
-/// The variables, as keys. With the suffix `_FILE`, each names a file that holds its value.
+/// Bitnami's own variables, written as keys: `client.users` is `KAFKA_CLIENT_USERS`. Each has a
+/// variant with the suffix `_FILE`, which names a file that holds the value.
 const VARIABLES: [&str; 13] = [
     "broker.password",
     "broker.user",
@@ -45,14 +46,15 @@ pub(super) struct Bitnami<'a> {
     pub(super) warnings: Vec<String>,
 }
 
-/// Returns whether settings come from the file beside which that image applies no variable.
+/// Returns whether the config file is in Bitnami's mount directory. With such a file, Bitnami's
+/// image ignores all environment variables.
 pub(super) fn has_mounted_file(statics: &StaticConfig) -> bool {
     statics.iter().any(|(_, setting)| {
         matches!(&setting.origin, Origin::File { name, .. } if name.starts_with(MOUNTED_DIRECTORY))
     })
 }
 
-/// Returns whether that image applies a setting after its own variables and defaults.
+/// Returns whether a setting from this origin overrides Bitnami's own variables and defaults.
 fn takes_precedence(origin: &Origin) -> bool {
     match origin {
         Origin::Environment(name) => name.starts_with("KAFKA_CFG_"),
@@ -70,7 +72,8 @@ fn lacks_prefix(origin: &Origin) -> bool {
 }
 
 impl<'a> Bitnami<'a> {
-    /// Takes the variables out of `unknown`. Returns `None` if nothing points to Bitnami's image.
+    /// Removes Bitnami's variables from `unknown`. Returns `None` if the configuration shows no
+    /// sign of being written for Bitnami's image.
     pub(super) fn detect(
         statics: &'a mut StaticConfig,
         unknown: &mut StaticConfig,
@@ -106,7 +109,8 @@ impl<'a> Bitnami<'a> {
         Ok(is_bitnami.then_some(image))
     }
 
-    /// Beside a mounted file, no variable may add a user or an authority, or waive a certificate.
+    /// Bitnami's image ignores variables if a `server.properties` is mounted. So this rejects any
+    /// variable that would then add a user or a trusted CA, or make client certificates optional.
     fn check_variables_beside_file(&self) -> Result<(), ConfigError> {
         let admitting = self.variables.iter().find(|(key, setting)| {
             is_user_password(key)
@@ -121,7 +125,8 @@ impl<'a> Bitnami<'a> {
         }
     }
 
-    /// Bitnami's image ignores `KAFKA_*` for these keys, so such a variable must admit nobody here.
+    /// Rejects a variable without the `KAFKA_CFG_` prefix that would grant access. Bitnami's image
+    /// ignores such a variable, so applying it could accept clients that the image refuses.
     fn check_variables_without_prefix(&self) -> Result<(), ConfigError> {
         let has_authorizer = self.statics.explicit("authorizer.class.name");
         let has_authorizer = has_authorizer.is_some_and(|setting| !lacks_prefix(&setting.origin));
@@ -146,7 +151,8 @@ impl<'a> Bitnami<'a> {
         Ok(())
     }
 
-    /// The other images ignore Bitnami's users, so those must not join the users of a JAAS config.
+    /// Rejects Bitnami's user variables in a config written for the Apache or Confluent image.
+    /// Those images ignore the variables, so they must not add users to those of the JAAS config.
     fn check_leftover_users(&self) -> Result<(), ConfigError> {
         let own_users = self.statics.iter().find(|(key, setting)| {
             let is_jaas = *key == JAAS_FILE || key.ends_with(".sasl.jaas.config");
@@ -163,7 +169,8 @@ impl<'a> Bitnami<'a> {
         Err(ConfigError::without_value(key, reason).at(&variable.origin))
     }
 
-    /// A properties file that is passed over may be the one that asks for logins.
+    /// Fails if `KAFKA_MOUNTED_CONF_DIR` has a `server.properties` that was not loaded. That file
+    /// may require authentication, so ignoring it could leave the node open.
     fn check_mounted_directory(&self) -> Result<(), ConfigError> {
         let Some(directory) = self.variables.non_empty("mounted.conf.dir") else {
             return Ok(());
@@ -216,7 +223,7 @@ impl<'a> Bitnami<'a> {
             }));
             return Ok(());
         }
-        // The key without a prefix does not apply to SASL_SSL (KIP-684).
+        // `ssl.client.auth` without a listener prefix applies to SSL, not to SASL_SSL (KIP-684).
         let has_ssl = self
             .listeners
             .values()
@@ -289,7 +296,8 @@ impl<'a> Bitnami<'a> {
     }
 }
 
-/// A path that cannot be examined counts, so that reading it fails with the reason.
+/// Returns whether a path exists. An inaccessible path counts as existing, so that the attempt to
+/// read it reports the error.
 fn may_exist(path: &Path) -> bool {
     path.try_exists().unwrap_or(true)
 }
@@ -315,7 +323,8 @@ fn take_variable(unknown: &mut StaticConfig, key: &str) -> Result<Option<Setting
     Ok(Some(file).filter(is_set))
 }
 
-/// Leaves out what is malformed, which the validation of the listeners reports later.
+/// Returns the protocol of each listener. Skips malformed entries, which `Listeners::resolve`
+/// reports later.
 fn listeners(statics: &StaticConfig) -> BTreeMap<String, SecurityProtocol> {
     let entries = |key| split_list(statics.value(key).unwrap_or_default());
     let listed = entries("listeners").chain(entries("controller.listener.names"));

@@ -1,7 +1,8 @@
-//! Makes PLAIN and SCRAM users of the variables of bitnami/kafka 4.0.
+//! Creates PLAIN and SCRAM users from the environment variables of bitnami/kafka 4.0.
 //!
-//! As there, the clients' PLAIN users are unknown on the controller listener, and a node's PLAIN
-//! user exists only on its own listener. Unlike there, no user has a default password.
+//! As in that image, the clients' PLAIN users cannot log in on the controller listener, and the
+//! inter-broker and controller PLAIN users exist only on their own listeners. Unlike in that image,
+//! no user has a default password.
 
 use ottla_security::{JAAS_FILE, Mechanism, scram::random_text};
 
@@ -17,7 +18,7 @@ struct User {
     password: String,
 }
 
-/// The variables and the key that describe how nodes log in on one of their two listeners.
+/// The names of the settings for how nodes log in on the inter-broker or the controller listener.
 struct NodeLogin {
     user: &'static str,
     default_user: &'static str,
@@ -100,7 +101,8 @@ pub(super) fn translate(image: &mut Bitnami<'_>) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Returns whether a JAAS file has the logins, so that none are made of the variables.
+/// Selects the mounted JAAS file, if there is one. Returns whether a JAAS file defines the users,
+/// in which case no JAAS config is generated from the variables.
 fn choose_jaas_file(image: &mut Bitnami<'_>, clients: &[User]) -> bool {
     // Older versions of the image wrote this file themselves, and compose files still name it.
     if image.statics.value(JAAS_FILE) == Some(&format!("{CONFIG_DIRECTORY}/kafka_jaas.conf")) {
@@ -153,7 +155,7 @@ fn write_jaas_configs(
             if node.is_none() && clients.is_empty() {
                 return Err(variable_error("client.passwords", NO_DEFAULT));
             }
-            // Of two users with one name, the later counts.
+            // If two users have the same name, the later entry applies.
             for User { name, password } in node.iter().chain(clients) {
                 text += &format!(" \"user_{name}\"=\"{password}\"");
             }
@@ -183,7 +185,8 @@ impl NodeLogin {
             .transpose()
     }
 
-    /// A user has one password, so either the nodes or a client of the same name could not log in.
+    /// Fails if a client has the nodes' user name with a different password. A user has only one
+    /// password, so either the nodes or the client could not log in.
     fn check_namesakes(&self, image: &Bitnami<'_>, clients: &[User]) -> Result<(), ConfigError> {
         let Some(node) = self.given(image)?.filter(|_| !is_alone(image)) else {
             return Ok(());
@@ -201,12 +204,14 @@ impl NodeLogin {
         Ok(())
     }
 
-    /// A node that is a cluster by itself shares its password with nobody, so a random one does.
+    /// Returns the nodes' user, or fails if its password is not set. A single-node cluster gets a
+    /// random password instead, because no other node needs to know it.
     fn required(&self, image: &Bitnami<'_>) -> Result<User, ConfigError> {
         if let Some(user) = self.given(image)? {
             return Ok(user);
         }
-        // The node does log in to its own controller, and a SCRAM password must outlive a restart.
+        // A single node still logs in to its own controller. SCRAM credentials are stored, so a new
+        // random password would no longer match after a restart.
         let must_last =
             self.user == CONTROLLER.user && self.mechanism(image) != Some(Mechanism::Plain);
         if !is_alone(image) || must_last {

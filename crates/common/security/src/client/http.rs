@@ -19,7 +19,7 @@ type Reply = Result<(u16, String), HttpError>;
 #[derive(Clone, Copy)]
 pub struct HttpRequest<'a> {
     pub method: &'a str,
-    /// Without a scheme, it follows `security.protocol`.
+    /// The URL. If it has no scheme, `security.protocol` decides between `http` and `https`.
     pub url: &'a str,
     pub json: &'a str,
     /// Replaces the `Authorization` header that the SASL settings give.
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_response_has_its_status_and_garbage_is_an_error() {
+    async fn an_http_response_returns_its_status_and_a_non_http_response_is_an_error() {
         let (response, request) = serve_once("HTTP/1.1 503 No\r\na: b\r\n\r\n[1,2]").await;
         assert_eq!(response.unwrap(), (503, "[1,2]".to_owned()));
         assert!(request.starts_with("POST /a?b HTTP/1.1\r\n"), "{request}");

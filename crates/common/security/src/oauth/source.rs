@@ -107,7 +107,8 @@ impl TokenSource {
         ))
     }
 
-    /// Replaces the cached token before it is due. Returns if tokens have no known lifetime.
+    /// Keeps replacing the cached token well before it expires. Returns only if tokens have no
+    /// known lifetime.
     pub(crate) async fn prefetch(&self) {
         loop {
             let pause = match self.fetch().await {

@@ -224,8 +224,9 @@ impl Validator {
     }
 }
 
-/// Reads whether a claim without an expected value may have any value. Kafka 4.4 requires the key to
-/// be true, but the files of earlier versions lack it.
+/// Reads `sasl.oauthbearer.allow.unverified.<claim>`, for an audience or issuer that has no
+/// expected value. Kafka 4.4 requires that key to be true. An unset key only causes a warning here,
+/// because configs for earlier Kafka versions lack it.
 fn allows_unverified(properties: &Properties, claim: &str) -> Result<bool, SettingError> {
     let key = format!("sasl.oauthbearer.allow.unverified.{claim}");
     let expected = format!("sasl.oauthbearer.expected.{claim}");

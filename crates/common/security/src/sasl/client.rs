@@ -153,8 +153,8 @@ impl ClientExchange {
     /// Handles a server message. Returns the next message, or `None` once the login is complete.
     ///
     /// # Errors
-    /// The server rejected the login, its SCRAM challenge is invalid, or its SCRAM signature does not
-    /// match.
+    /// The server rejected the login, its SCRAM challenge is invalid, or its SCRAM signature does
+    /// not match.
     pub fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
         let text = String::from_utf8_lossy(message);
         match &self.0 {

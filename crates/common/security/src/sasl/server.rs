@@ -170,8 +170,8 @@ impl SaslServer {
     }
 
     /// Returns whether a login's SCRAM credential is neither deleted nor changed. The password with
-    /// which this node logs in stays valid after a change: the nodes get the new one by a rolling
-    /// restart. The first call after a change can take milliseconds.
+    /// which this node itself logs in stays valid after a change, because the nodes get the new one
+    /// only in a rolling restart. The first call after a change can take milliseconds of CPU time.
     pub fn is_current(&self, login: &mut Login, users: &ScramUsers) -> bool {
         let name = login.principal.name();
         login
@@ -180,8 +180,9 @@ impl SaslServer {
             .is_none_or(|proof| self.directory.is_current(users, name, proof))
     }
 
-    /// Returns whether only `ottla.scram.initial.users` vouches for a login that is not this node's
-    /// own, so that it may have been revoked. This can take milliseconds.
+    /// Returns whether a login was verified only against `ottla.scram.initial.users` and not
+    /// against the cluster metadata, so that its credential may have been revoked. This node's own
+    /// user is exempt. The call can take milliseconds of CPU time.
     pub fn is_unconfirmed(&self, login: &Login) -> bool {
         let proof = login.scram.as_ref().filter(|proof| !proof.is_stored);
         proof.is_some_and(|proof| !self.directory.is_own(login.principal.name(), proof))
@@ -230,8 +231,8 @@ impl ServerExchange {
     /// Handles the client's next message. `users` are the SCRAM users in the cluster metadata.
     ///
     /// # Errors
-    /// The message is too large or malformed, the credentials are invalid, or the exchange has already
-    /// ended. Any error ends the exchange.
+    /// The message is too large or malformed, the credentials are invalid, or the exchange has
+    /// already ended. Any error ends the exchange.
     pub fn step(&mut self, message: &[u8], users: &ScramUsers) -> Result<Step, AuthError> {
         let state = std::mem::replace(&mut self.state, State::Finished);
         if message.len() > self.server.message_bytes_max {

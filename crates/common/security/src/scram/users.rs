@@ -52,7 +52,7 @@ pub(crate) struct Directory {
     initial_passwords: Vec<(String, SecretString)>,
     /// The names and passwords with which this node logs in to other nodes.
     pub(crate) own_passwords: Vec<(String, SecretString)>,
-    /// The decoy key used until the cluster metadata has one.
+    /// The key for deriving fake salts for unknown users, used until the cluster metadata has one.
     decoy_key: SecretBytes,
 }
 
@@ -107,7 +107,8 @@ impl Directory {
         is_password(mechanism, &self.lookup(cluster, name, mechanism), password)
     }
 
-    /// See [`crate::SaslServer::is_current`].
+    /// Returns whether the credential in `proof` is neither deleted nor changed. See
+    /// [`crate::SaslServer::is_current`].
     pub(crate) fn is_current(&self, cluster: &ScramUsers, name: &str, proof: &mut Proof) -> bool {
         let Some(current) = self.find(cluster, name, proof.mechanism) else {
             return false;
@@ -116,7 +117,8 @@ impl Directory {
             return true;
         }
         let is_own = self.is_own(name, proof);
-        // Each node salts an initial password differently, and the metadata keeps one of them.
+        // Each node salts an initial password differently, and the metadata keeps one node's
+        // credential. So two different credentials may still have the same password.
         let is_same = passwords_of(&self.initial_passwords, name).any(|password| {
             let mut both = [&proof.credential, current].into_iter();
             both.all(|credential| is_password(proof.mechanism, credential, password))
@@ -134,8 +136,9 @@ impl Directory {
             .any(|password| is_password(proof.mechanism, &proof.credential, password))
     }
 
-    /// Derives a stable salt from the name. Its length, alphabet and iteration count imitate a real
-    /// credential, because each admin client has its own salt format.
+    /// Returns a fake credential for `name`, so that a client cannot tell whether the user exists.
+    /// The salt is derived from the name. Its length and alphabet, and the iteration count, imitate
+    /// a real credential, because each admin client has its own salt format.
     fn decoy(
         &self,
         cluster: &ScramUsers,
@@ -150,7 +153,8 @@ impl Directory {
                 &format!("{purpose},{},{name}", mechanism.name()),
             )
         };
-        // Rendezvous selection: adding or deleting one user changes the model of few decoys.
+        // Choose the real credential to imitate by rendezvous hashing, so that adding or deleting
+        // one user changes few of the fake credentials.
         let selector = derive("model");
         let users = if cluster.users.is_empty() {
             &self.initial
@@ -182,7 +186,7 @@ impl Directory {
                     .for_each(|byte| *byte = alphabet[usize::from(*byte) % alphabet.len()]);
             }
         }
-        // Logging in would take a hash preimage of all zeros.
+        // No password matches these keys: that would need an input whose hash is all zeros.
         let unusable = SecretBytes(vec![0; key_bytes(mechanism)]);
         ScramCredential {
             salt,
@@ -207,8 +211,9 @@ fn is_password(mechanism: ScramMechanism, stored: &ScramCredential, password: &s
     verify_slices_are_equal(&derived.stored_key.0, &stored.stored_key.0).is_ok()
 }
 
-/// Formats an entry of `ottla.scram.initial.users` with which nobody can log in. A salted password
-/// would not do: it is all that a SCRAM client needs (RFC 5802, section 3).
+/// Formats an entry of `ottla.scram.initial.users` that has only the stored key and the server key,
+/// so that reading it does not allow a login. A salted password would: it is all that a SCRAM
+/// client needs (RFC 5802, section 3).
 pub fn initial_user_entry(mechanism: ScramMechanism, name: &str, password: &str) -> String {
     let salt = random_text().into_bytes();
     let iterations = *ITERATIONS.start();
@@ -362,14 +367,14 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_without_a_secret_verifies_its_password() {
+    fn an_initial_user_entry_with_only_stored_keys_verifies_its_password() {
         let directory = directory(&initial_user_entry(Sha256, "a", "right"));
         let verify = |password| directory.verify(&ScramUsers::default(), "a", password, Sha256);
         assert!(verify("right") && !verify("wrong"));
     }
 
     #[test]
-    fn a_login_with_an_initial_password_lasts_only_while_that_is_current() {
+    fn a_login_with_an_initial_password_ends_when_the_password_changes_or_the_user_is_deleted() {
         for (own, stored, expected) in [
             ("other", Some("initial"), true),
             ("other", Some("changed"), false),

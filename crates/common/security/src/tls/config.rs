@@ -29,7 +29,8 @@ pub(crate) struct ServerTls {
     pub(crate) expires_at: i64,
 }
 
-/// Returns the effective `ssl.client.auth`. SASL_SSL needs the key with its prefix (KIP-684).
+/// Returns the effective `ssl.client.auth`. On a SASL_SSL listener, the key applies only with the
+/// listener's prefix (KIP-684).
 pub(crate) fn client_auth(properties: &Properties, protocol: SecurityProtocol) -> String {
     const KEY: &str = "ssl.client.auth";
     let applies = !protocol.uses_sasl() || properties.is_overridden(KEY);
@@ -75,7 +76,7 @@ pub(crate) fn server_config(
         .unwrap_or_default();
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
     config.ignore_client_order = true;
-    // A resumed session would skip the check of an expired client certificate.
+    // Disable session resumption: a resumed session would accept an expired client certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(ServerTls {

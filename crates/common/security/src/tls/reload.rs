@@ -1,7 +1,8 @@
 //! Rebuilds a TLS configuration when its key store or trust store changes on disk (guarantee
 //! `access-control`), or when its settings change.
 //!
-//! Changed files are detected by content, which also covers the symlink swaps of Kubernetes secrets.
+//! Changed files are detected by content, which also covers the symlink swaps of Kubernetes
+//! secrets.
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -26,12 +27,14 @@ const RELOAD_WAIT: Duration = Duration::from_millis(100);
 
 type Build<T> = Box<dyn Fn(&Properties) -> Result<T, SettingError> + Send + Sync>;
 
-/// A value built from store files. If changed files do not load, the previous value stays in use.
-/// If changed settings do not load there is no value, because they may have revoked the previous one.
+/// A TLS configuration that is rebuilt when its store files or its settings change. If changed
+/// files do not load, the previous configuration stays in use. If changed settings do not load, new
+/// connections fail, because the change may have been meant to revoke the previous stores.
 pub(crate) struct Reloading<T> {
     build: Build<T>,
     current: ArcSwapOption<T>,
-    /// Why the files are not in use. They are tried again, as a certificate can become valid.
+    /// Why the current store files were rejected. They are retried even if unchanged, because a
+    /// certificate can become valid later.
     rejection: ArcSwapOption<SettingError>,
     last_check: Arc<Mutex<Check>>,
 }
@@ -42,7 +45,7 @@ struct Check {
     fingerprint: u64,
     /// The [`settings_hash`] of the last value that was built.
     built_from: u64,
-    /// Set if the stores serve connections between nodes.
+    /// The test handshake that new stores must pass. Set only for connections between nodes.
     trial: Option<Trial>,
 }
 
@@ -72,7 +75,8 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         })
     }
 
-    /// Makes changed files pass a [`Trial`] before they are used. Reads files.
+    /// Requires changed store files to pass a test handshake ([`Trial`]) before they are used.
+    /// Reads the current store files.
     pub(crate) async fn try_stores_first(&self, protocol: SecurityProtocol, host: &str) {
         let mut check = self.last_check.lock().await;
         check.trial = Some(Trial::new(&check.properties, protocol, host));
@@ -82,7 +86,7 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         self.rejection.load_full()
     }
 
-    /// Checks the files until it is dropped.
+    /// Checks the store files for changes every second, until the future is dropped.
     pub(crate) async fn follow_files(self: &Arc<Self>) {
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
@@ -119,7 +123,8 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         let listener = check.properties.listener();
         let settings = settings_hash(&check.properties);
         let built = (self.build)(&check.properties);
-        // Changed settings were tried by the request that changed them.
+        // Only changed files need the test handshake. Changed settings were already tested by the
+        // request that changed them.
         let replaces_files =
             built.is_ok() && settings == check.built_from && self.current.load().is_some();
         let trial = check.trial.as_ref().filter(|_| replaces_files);
@@ -159,7 +164,7 @@ impl<T> std::fmt::Debug for Reloading<T> {
     }
 }
 
-/// Covers the `ssl.*` settings, except those of other listeners.
+/// Hashes the `ssl.*` settings, except those of other listeners.
 fn settings_hash(properties: &Properties) -> u64 {
     let mut hasher = DefaultHasher::new();
     let own = format!(

@@ -14,7 +14,7 @@ use x509_parser::prelude::X509Certificate;
 
 use crate::{error::SettingError, properties::Properties};
 
-// Java's keys come first, then librdkafka's. A key ending in `.location` names a file.
+// Each list has Java's config names first, then librdkafka's. A `.location` config names a file.
 pub(super) const KEY_SOURCES: &[&str] = &[
     "ssl.keystore.key",
     "ssl.keystore.location",
@@ -147,7 +147,8 @@ fn certified_key(
     Ok(CertifiedKey::new(certificates, key))
 }
 
-/// Reads the configured one of `sources`. The private key is read only with a `key_password`.
+/// Loads the store from whichever of the configs in `sources` is set, and fails if several are. The
+/// private key is read only if `key_password` is given.
 fn load(
     properties: &Properties,
     sources: &[&'static str],

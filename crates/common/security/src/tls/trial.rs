@@ -1,6 +1,7 @@
-//! Tries new stores in memory before a node uses them with its peers (ADR 65).
+//! Tests new keystores and truststores with in-memory handshakes, before a node uses them for
+//! connections to other nodes (ADR 65).
 //!
-//! The node stands in for its peers, which have either its previous settings or its new ones.
+//! The node plays both ends, assuming that its peers have either its old settings or its new ones.
 
 use std::{io, sync::Arc};
 
@@ -20,7 +21,7 @@ use crate::{
     error::SettingError, principal::Principal, properties::Properties, protocol::SecurityProtocol,
 };
 
-/// The stores that a node uses on one listener, against which new ones are tried.
+/// The TLS stores that a node currently uses on one listener, against which new stores are tested.
 pub(crate) struct Trial {
     protocol: SecurityProtocol,
     /// The name under which the peers reach this node.
@@ -28,7 +29,7 @@ pub(crate) struct Trial {
     in_use: Option<Node>,
 }
 
-/// Both ends of a node's connections.
+/// The client and server TLS configurations of one node.
 struct Node {
     client: ClientConfig,
     server: Arc<ServerConfig>,
@@ -52,8 +53,9 @@ impl Trial {
         self.in_use = Node::load(properties, self.protocol).ok();
     }
 
-    /// Checks changed files. A certificate may arrive together with the trust in its authority, as
-    /// the peers get the same trust store. Stores that share no authority with those in use may not.
+    /// Checks changed store files. A certificate from a new CA is accepted if the truststore gains
+    /// that CA at the same time, since the peers get the same truststore. New stores are rejected
+    /// if they neither trust the old certificate nor are trusted by the old truststore.
     pub(crate) fn check(&self, properties: &Properties) -> Result<(), SettingError> {
         self.check_with(properties, |old, new| {
             let trusts = |node: &Node, other: &Node| {
@@ -66,7 +68,8 @@ impl Trial {
         })
     }
 
-    /// Checks settings that only this node gets, as Kafka does (KIP-226).
+    /// Checks a dynamic TLS change that applies only to this node. As in Kafka, the old and the new
+    /// settings must complete a handshake in both directions (KIP-226).
     pub(crate) fn check_both_directions(
         &self,
         properties: &Properties,
@@ -84,9 +87,10 @@ impl Trial {
         let Some(old) = &self.in_use else {
             return Ok(());
         };
-        // A broker's certificate for the controllers may be one that only a client can use.
+        // A broker's certificate for connecting to controllers may be valid only for client
+        // authentication. It then cannot be tested in the server role.
         let serves = self.connect(old, old).is_ok();
-        // Stores that do not work, for example since they have expired, can be replaced by any.
+        // If the current stores already fail, for example after expiry, accept any replacement.
         if !serves && old.verify_as_client().is_err() {
             return Ok(());
         }

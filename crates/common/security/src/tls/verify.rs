@@ -123,7 +123,8 @@ impl ServerCertVerifier for ServerVerifier {
                 )?;
             }
         }
-        // webpki does not apply name constraints to common names, so they rule out the fallback.
+        // webpki does not apply name constraints to common names. So the host may be matched by
+        // common name only if no issuer has name constraints.
         let is_unconstrained = |der: &CertificateDer<'_>| {
             parse_certificate(der).is_ok_and(|issuer| matches!(issuer.name_constraints(), Ok(None)))
         };
@@ -208,8 +209,8 @@ impl ClientCertVerifier for ClientVerifier {
     delegate_signatures!();
 }
 
-/// Returns the trusted certificates that may issue others. As in Java, these are marked as
-/// authorities, or are self-issued and predate that mark.
+/// Returns the trusted certificates that may issue others. As in Java, these are the ones with the
+/// CA flag, and self-issued X.509 v1 certificates, which cannot have that flag.
 fn authorities(trusted: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
     let mut authorities = trusted.to_vec();
     authorities.retain(|der| {

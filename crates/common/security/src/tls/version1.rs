@@ -85,7 +85,8 @@ impl Version1 {
     }
 }
 
-/// A signature algorithm that verifies the signed bytes when it is asked about their copy.
+/// Wraps a signature algorithm. When webpki verifies the version 3 copy of a certificate, this
+/// checks the signature against the original version 1 bytes, which the issuer signed.
 #[derive(Debug)]
 struct OverSignedBytes<'a>(&'a dyn SignatureVerificationAlgorithm, &'a Version1);
 

@@ -164,7 +164,7 @@ async fn forged_expired_and_foreign_version_1_certificates_are_refused() {
 }
 
 #[tokio::test]
-async fn a_version_1_certificate_needs_its_key_and_a_server_its_name() {
+async fn a_version_1_certificate_needs_its_private_key_and_a_matching_server_name() {
     let root = Party::authority("root", None);
     let [leaf, other] = [HOST, "c.test"].map(|name| Party::version_1(name, Some(&root)));
     assert_eq!(accepted(&other, &[&leaf], &root).await, [false; 4]);
