@@ -20,10 +20,20 @@ class Mutant:
 _LOST = ("inconsistent-offset", "lost-write", "missing-from-final-read")
 
 MUTANTS = (
-    Mutant("AckBeforeReplication", "the leader acknowledges acks=all before followers have the record", ("lag",), _LOST),
-    Mutant("PendingRemovalCounts", "the high watermark advances as if a pending ISR shrink were committed", ("lag",), _LOST),
-    Mutant("ReportBeforeFlush", "in flush mode `ack` a follower acknowledges records before flushing them"),
-    Mutant("TruncateToOwnHighWatermark", "a follower truncates to its own high watermark on a new leader epoch", ("lag",), _LOST),
+    Mutant(
+        "AckBeforeReplication", "the leader acknowledges acks=all before followers have the record", ("lag",), _LOST,
+    ),
+    Mutant(
+        "PendingRemovalCounts",
+        "the high watermark advances as if a pending ISR shrink were committed",
+        ("lag",), _LOST,
+    ),
+    Mutant("ReportBeforeFlush", "with fsync enabled, a follower acknowledges records before syncing them"),
+    Mutant(
+        "TruncateToOwnHighWatermark",
+        "a follower truncates to its own high watermark on a new leader epoch",
+        ("lag",), _LOST,
+    ),
     Mutant("UnknownEpochMatches", "a follower does not truncate if the leader does not know its last epoch"),
     Mutant("EpochNotChecked", "a deposed leader keeps accepting appends, and replication ignores leader epochs"),
     Mutant("AnyReplicaElected", "any live replica may be elected leader"),
@@ -34,55 +44,133 @@ MUTANTS = (
     Mutant("AnswerBeforeLoaded", "a group coordinator responds before it has loaded its whole log"),
     Mutant("EndTxnEpochNotChecked", "EndTxn is accepted from any producer epoch"),
     Mutant("AbortedIndexNotRebuilt", "recovery does not index the aborted transactions that it replays"),
-    Mutant("RaftNotSynced", "the Raft log and vote are not fsynced", ("power",), ("admin-not-linearizable", "unique-node-identity")),
+    Mutant(
+        "RaftNotSynced",
+        "the Raft log and vote are not fsynced",
+        ("power",), ("admin-not-linearizable", "unique-node-identity"),
+    ),
     Mutant("HashOrder", "leader election depends on hash map iteration order"),
     Mutant("TornBatchKept", "log recovery keeps batches with an invalid CRC"),
-    Mutant("CommitBeforeReplication", "an offset commit is acknowledged before it is replicated", ("commits",), ("committed-offset-went-back",)),
+    Mutant(
+        "CommitBeforeReplication",
+        "an offset commit is acknowledged before it is replicated",
+        ("commits",), ("committed-offset-went-back",),
+    ),
     Mutant("FailedSyncBelieved", "a failed fsync is retried and the retry is trusted"),
-    Mutant("RevokedKept", "a member that misses the rebalance timeout keeps its partitions", ("owners",), ("two-owners",)),
-    Mutant("TombstoneRemovedEarly", "the cleaner removes a tombstone in its first pass, ignoring `delete.retention.ms`"),
-    Mutant("SwapNotAtomic", "the cleaner removes the old segments before it commits their replacement"),
-    Mutant("StaleDirectoryStaysEligible", "a broker restored from an old copy of its log directory stays eligible for leadership"),
+    Mutant(
+        "RevokedKept", "a member that misses the rebalance timeout keeps its partitions", ("owners",), ("two-owners",),
+    ),
+    Mutant(
+        "TombstoneRemovedEarly", "the cleaner removes a tombstone in its first pass, ignoring `delete.retention.ms`",
+    ),
+    Mutant("SwapNotAtomic", "the cleaner removes the old segments before their compacted replacement is in place"),
+    Mutant(
+        "StaleDirectoryStaysEligible",
+        "a broker restored from an old copy of its log directory stays eligible for leadership",
+    ),
     Mutant("CommittedRecordsTruncated", "a follower truncates committed records that a cleanly elected leader lacks"),
     Mutant("MarkerBeforeDecision", "a transaction's markers are sent before its decision is durable"),
     Mutant("JournalNotSynced", "a flush completes although the journal was not synced"),
     Mutant("JournalReusedEarly", "a journal file is reused although its segments were not synced"),
     Mutant("TruncatedBatchesReplayed", "a truncation leaves the journal entries of the removed batches valid"),
     Mutant("TailNotCompared", "after an outage, followers truncate without comparing logs or keeping a copy"),
-    Mutant("EvictedProducerAccepted", "an evicted producer counts as a new one"),
-    Mutant("UnsavedProducersNotRecorded", "on a full disk, segments are deleted without a trace of their producers"),
-    Mutant("MissingProducersSnapshotted", "an emptied follower saves its empty producer state as complete"),
+    Mutant(
+        "EvictedProducerAccepted", "a producer whose state was evicted is treated as new, so its retry is stored twice",
+    ),
+    Mutant(
+        "UnsavedProducersNotRecorded",
+        "on a full disk, segments are deleted without recording that their producer state is lost",
+    ),
+    Mutant(
+        "MissingProducersSnapshotted",
+        "a follower whose log was reset saves its empty producer state as if it were complete",
+    ),
     Mutant("FileMinIsrIgnored", "`min.insync.replicas` in a node's configuration file is not enforced"),
     Mutant("DeletedBatchesCountAsImported", "an imported partition ignores the producers of all deleted batches"),
-    Mutant("RecoveryTrustsIsr", "a quorum recovery elects from the survivor's ISR without comparing logs"),
+    Mutant(
+        "RecoveryTrustsIsr",
+        "a quorum recovery elects leaders from the surviving controller's ISR without comparing logs",
+    ),
     Mutant("UndeleteTrustsAnyLog", "an undelete puts replicas that were out of sync into the ISR"),
     Mutant("ImportKeepsFullIsr", "the empty replicas of an imported partition start in the ISR"),
     Mutant("OutdatedDiskTrusted", "an older copy of one of several log directories counts as current"),
-    Mutant("ReplacedBatchAcknowledged", "a deposed leader acknowledges a pending batch although its successor has replaced it"),
+    Mutant(
+        "ReplacedBatchAcknowledged",
+        "a deposed leader acknowledges a pending batch although its successor has replaced it",
+    ),
     Mutant("DemotionIgnoresMinIsr", "demoted followers leave the ISR even if too few members remain"),
-    Mutant("SlowWithoutComparison", "the detector demotes a slow broker although the others are as slow"),
-    Mutant("ControllerNeverResigns", "a controller that has lost most brokers fences them instead of resigning"),
-    Mutant("StuckLeaderYieldsToAny", "a stuck leader gives way to a replica outside the ELR"),
-    Mutant("EpochsOnlyLocal", "a leader knows no epoch that is only in the bucket"),
+    Mutant("SlowWithoutComparison", "a slow broker is demoted although the other brokers are just as slow"),
+    Mutant("ControllerNeverResigns", "a controller that cannot reach most brokers fences them instead of resigning"),
+    Mutant(
+        "StuckLeaderYieldsToAny",
+        "a leader that makes no progress is replaced by a replica outside the ISR and the ELR",
+    ),
+    Mutant("EpochsOnlyLocal", "a leader does not know the leader epochs whose records are only in the bucket"),
     Mutant("NewerManifestIgnored", "after a quorum recovery, a leader does not look for newer uploads"),
-    Mutant("LastBatchNotCompared", "a mirror goes on at its end without comparing its last batch and epoch"),
-    Mutant("CompactedCopyTrusted", "a cut passes over records that the source had compacted, without a comparison"),
-    Mutant("ObjectsNotAudited", "a damaged segment is not uploaded again"),
-    Mutant("HeldOffsetsForgotten", "a group that was ahead of the copy is not imported again"),
-    Mutant("OnePartitionHoldsAll", "no partition moves beyond the last whole cut or complete point"),
-    Mutant("TransactionsTieNothing", "the partitions of one transaction are cut at different times"),
-    Mutant("ShareGroupNotMovedBack", "a share group stays beyond the cut of a forced promotion"),
-    Mutant("RetentionNotHeld", "retention applies at once in a restored cluster"),
-    Mutant("RestoreDropsCut", "a restored standby has no cut"),
-    Mutant("CommitsCountOutOfOrder", "a journal commit counts before an earlier one of its log has ended"),
-    Mutant("RolledSegmentNotReplayed", "a replay does not create the segment of a roll that a power loss has undone"),
-    Mutant("DirectoryChangesAssumedInOrder", "a roll records its segment as durable too early, and a replay skips it if it is missing"),
-    Mutant("AbsentLeaderKeepsIsr", "followers lose their eligibility to a leader that is down and not yet fenced"),
-    Mutant("SyncSkipsTail", "a sync of a segment leaves its tail in memory", is_scripted=True),
-    Mutant("TailWithoutReservation", "a tail is kept in memory without reserved disk space", is_scripted=True),
-    Mutant("LeaderAckFromTail", "a batch with acks=1 is acknowledged from memory", is_scripted=True),
+    Mutant(
+        "LastBatchNotCompared",
+        "a mirror resumes copying without comparing its last batch and leader epoch with the source",
+    ),
+    Mutant(
+        "CompactedCopyTrusted",
+        "a mirror's consistent cut advances over records that the source has compacted, without comparing "
+        "them with the source",
+    ),
+    Mutant("ObjectsNotAudited", "a segment that is damaged in the bucket is not uploaded again"),
+    Mutant(
+        "HeldOffsetsForgotten",
+        "a mirror does not retry importing a group whose offsets were ahead of the copied records",
+    ),
+    Mutant(
+        "OnePartitionHoldsAll",
+        "one stuck partition keeps all others at the last consistent cut or complete restore point",
+    ),
+    Mutant(
+        "TransactionsTieNothing", "a consistent cut includes a transaction on some of its partitions but not on others",
+    ),
+    Mutant(
+        "ShareGroupNotMovedBack", "a forced promotion does not rewind a share group that is past the truncated log end",
+    ),
+    Mutant("RetentionNotHeld", "a restored cluster applies retention at once, ignoring `ottla.restore.retention.hold`"),
+    Mutant("RestoreDropsCut", "a mirror cluster that is restored from a backup loses its consistent cut"),
+    Mutant(
+        "CommitsCountOutOfOrder",
+        "a journal sync counts as complete while an earlier sync for the same log is still running",
+    ),
+    Mutant(
+        "RolledSegmentNotReplayed",
+        "the journal replay does not recreate a new segment whose file a power loss has removed",
+    ),
+    Mutant(
+        "DirectoryChangesAssumedInOrder",
+        "a roll records its segment as durable too early, and a replay skips it if it is missing",
+    ),
+    Mutant(
+        "AbsentLeaderKeepsIsr",
+        "followers leave the ISR and lose their eligibility although the only other member is a leader that "
+        "is down and not yet fenced",
+    ),
+    Mutant(
+        "SyncSkipsTail",
+        "a segment is synced without first writing the appends that are buffered in memory",
+        is_scripted=True,
+    ),
+    Mutant(
+        "TailWithoutReservation",
+        "appends are buffered in memory without reserving disk space for them",
+        is_scripted=True,
+    ),
+    Mutant(
+        "LeaderAckFromTail",
+        "a batch with acks=1 is acknowledged while it is only in the broker's memory",
+        is_scripted=True,
+    ),
     Mutant("FollowerReportsTail", "a follower reports batches that are only in its memory", is_scripted=True),
-    Mutant("AckWritesTail", "a network thread writes a log's tail when it counts an acknowledgement", is_scripted=True),
+    Mutant(
+        "AckWritesTail",
+        "a network thread writes a log's buffered appends to disk when it handles a follower's acknowledgement",
+        is_scripted=True,
+    ),
 )
 
 

@@ -43,7 +43,7 @@ _APPLIED = "kafka_controller_kafkacontroller_lastappliedrecordoffset"
 
 
 @pytest.mark.quick
-def test_a_broker_recovers_after_its_free_disk_space_fell_below_the_minimum(world: World) -> None:
+def test_a_broker_recovers_after_its_disk_was_almost_full(world: World) -> None:
     """Free space in a log directory falls below the configured minimums, then is restored."""
     disk = SmallDisk(world.directory, "log", 256)
     cluster = world.cluster(only={_VICTIM: {**_on(disk, world.directory), **LARGE_VOLUME_RESERVES}})
