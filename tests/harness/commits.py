@@ -1,4 +1,5 @@
-"""Commits and fetches a group's offsets, and records both in the verifier history (rule `committed-offset-went-back`)."""
+"""Commits and fetches a group's offsets, and records both in the verifier history (rule `committed-offset-went-back`).
+"""
 
 import time
 from collections.abc import Sequence

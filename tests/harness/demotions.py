@@ -1,4 +1,4 @@
-"""Finds the demotions of a cluster (guarantee `slow-nodes-demoted`), and ends them without their healthy period."""
+"""Finds the demoted brokers of a cluster, and ends demotions without waiting for the required healthy period."""
 
 from harness import topics
 from harness.local import LocalCluster

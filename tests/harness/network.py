@@ -115,14 +115,14 @@ class Network:
                     self.run_in(node, "iptables", "-w", "-A", chain, *rule)
 
     def block(self, caller: int, callee: int, ports: Iterable[int]) -> None:
-        """Drops the packets of the connections that `caller` opens to these ports of `callee`. Heal `callee`."""
+        """Drops the packets of connections from `caller` to these ports of `callee`. To undo this, heal `callee`."""
         host, listed = self.hosts[caller], ",".join(map(str, ports))
         for chain, peer, flag in (("INPUT", "-s", "--dports"), ("OUTPUT", "-d", "--sports")):
             rule = [peer, host, "-p", "tcp", "-m", "multiport", flag, listed, "-j", "DROP"]
             self.run_in(callee, "iptables", "-w", "-A", chain, *rule)
 
     def block_calls(self, caller: int, ports: Iterable[int]) -> None:
-        """Drops the packets that `caller` sends to these ports of other hosts. Heal `caller`."""
+        """Drops the packets that `caller` sends to these ports of other hosts. To undo this, heal `caller`."""
         for port in ports:
             rule = ["-o", "eth0", "!", "-d", self.clients, "-p", "tcp", "--dport", str(port), "-j", "DROP"]
             self.run_in(caller, "iptables", "-w", "-A", "OUTPUT", *rule)

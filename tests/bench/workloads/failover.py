@@ -1,4 +1,4 @@
-"""Failover times after a broker (guarantee `fast-failover`) or the active controller (guarantee `fast-failover`) is killed or paused."""
+"""Failover times after a broker or the active controller is killed or paused (guarantee `fast-failover`)."""
 
 import itertools
 import signal
@@ -22,7 +22,7 @@ _OUTAGE_S = 2.2
 
 
 def broker_killed(run: Run) -> Iterator[Measurement]:
-    """`fast-failover`: the time from SIGKILL until the slowest partition acknowledges a record sent after the kill."""
+    """Measures the time from SIGKILL until the slowest partition acknowledges a record sent after the kill."""
     cluster = run.cluster
     victim = _victim(run)
     partitions = topics.wait_in_sync(cluster, TOPIC)
@@ -35,8 +35,8 @@ def broker_killed(run: Run) -> Iterator[Measurement]:
     subsets = {
         "all partitions": waits.keys(),
         "active controller": waits.keys() if is_controller else (),
-        "leader killed (guarantee fast-failover)": led,
-        "follower killed (guarantee fast-failover)": waits.keys() - led,
+        "leader killed": led,
+        "follower killed": waits.keys() - led,
     }
     for name, numbers in subsets.items():
         if numbers:
@@ -45,7 +45,7 @@ def broker_killed(run: Run) -> Iterator[Measurement]:
 
 
 def broker_paused(run: Run) -> Iterator[Measurement]:
-    """`fast-failover`: the time from SIGSTOP until the slowest partition acknowledges a record sent after it."""
+    """Measures the time from SIGSTOP until the slowest partition acknowledges a record sent after the signal."""
     cluster = run.cluster
     victim = _victim(run)
     topics.wait_in_sync(cluster, TOPIC)
@@ -62,13 +62,13 @@ def broker_paused(run: Run) -> Iterator[Measurement]:
 
 
 def controller_killed(run: Run) -> Iterator[Measurement]:
-    """`fast-failover`: the time from SIGKILL of the active controller until a topic is created."""
+    """Measures the time from SIGKILL of the active controller until a topic is created."""
     cluster = run.cluster
     victim = _active_controller(cluster)
     addresses = itertools.cycle([node.address for node in cluster.nodes.values() if node.id != victim])
     killed_at = cluster.kill(victim)
     until("a topic", 60, lambda: raw.create(next(addresses), f"after-{run.round}", 1, 2.0) is None, poll_s=0.005)
-    yield Measurement("topic created (guarantee fast-failover), ms", (time.monotonic() - killed_at) * 1000, target=2_000, hard_limit=6_000)
+    yield Measurement("topic created, ms", (time.monotonic() - killed_at) * 1000, target=2_000, hard_limit=6_000)
     cluster.restart(victim)
 
 
@@ -79,7 +79,7 @@ def setup_dedicated(run: Run) -> None:
 
 
 def dedicated_controller_killed(run: Run, *, limit_ms: int = 500) -> Iterator[Measurement]:
-    """`fast-failover`: the longest produce stall while the active controller, a dedicated one, is killed and restarted."""
+    """Measures the longest produce stall while the active controller, a dedicated node, is killed and restarted."""
     cluster = run.cluster
     with steady.producer(run) as load:
         victim = _active_controller(cluster)
@@ -88,7 +88,7 @@ def dedicated_controller_killed(run: Run, *, limit_ms: int = 500) -> Iterator[Me
         cluster.restart(victim)
         time.sleep(1)  # Include any stall while the restarted controller catches up.
     assert not load.acks.errors, load.acks.errors[:3]
-    yield Measurement("longest stall (guarantee fast-failover), ms", slowest(load, killed_at) * 1000, target=500, hard_limit=limit_ms)
+    yield Measurement("longest stall, ms", slowest(load, killed_at) * 1000, target=500, hard_limit=limit_ms)
 
 
 def _active_controller(cluster: Cluster) -> int:

@@ -1,4 +1,7 @@
-"""The latency of a live client beside another's ordinary load: a backfill, topic churn or a wave of logins (guarantee `tenant-fairness`)."""
+"""The latency of a live client beside another's ordinary load: a backfill, topic churn or a wave of logins.
+
+See the guarantee `tenant-fairness`.
+"""
 
 import itertools
 import re

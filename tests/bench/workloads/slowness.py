@@ -1,4 +1,7 @@
-"""Stalled disk (guarantee `slow-nodes-demoted`), partitioned or slow network (guarantee `majority-stays-writable`), and the throughput cost of fsync (F-11)."""
+"""Measures a stalled disk, a partitioned or slow network, and the throughput cost of fsync.
+
+The limits are those of the guarantees `slow-nodes-demoted` and `majority-stays-writable`.
+"""
 
 import os
 import socket
@@ -44,7 +47,7 @@ def setup_disk(run: Run) -> Shim:
 
 
 def disk_stalled(run: Run) -> Iterator[Measurement]:
-    """`slow-nodes-demoted`: the time from a stall of fsync until the node leads no partition."""
+    """Measures the time from a stall of fsync until the node leads no partition."""
     cluster = run.cluster
     shim: Shim = run.fixture
     addresses = [node.address for node in cluster.nodes.values() if node.id != _VICTIM]
@@ -55,7 +58,7 @@ def disk_stalled(run: Run) -> Iterator[Measurement]:
         began = time.monotonic()
         shim.plan("sync-delay=120000")
         until("no leadership", 60, lambda: _led(addresses) == 0)
-        yield Measurement("handover (guarantee slow-nodes-demoted), ms", (time.monotonic() - began) * 1000, target=10_000, hard_limit=20_000)
+        yield Measurement("handover, ms", (time.monotonic() - began) * 1000, target=10_000, hard_limit=20_000)
         shim.clear()
         # A restart ends the demotion, whose healthy period would double with each round.
         cluster.kill(_VICTIM)
@@ -87,13 +90,13 @@ def _start_in_namespaces(run: Run) -> None:
 
 
 def network_faults(run: Run) -> Iterator[Measurement]:
-    """`majority-stays-writable`: the most leader changes of any partition during a network fault. Needs root."""
+    """Measures the most leader changes of any partition during a network fault. Needs root."""
     _start_in_namespaces(run)
     with steady.producer(run):
         for name, fault in (("two brokers partitioned", _partition), ("20 to 100 ms delay", _delay)):
             demotions.reinstate(run.cluster, TOPIC)
             with fault(_network(), run.cluster):
-                yield Measurement(f"{name}: leader changes (guarantee majority-stays-writable)", _most_changes(run.cluster), target=1, hard_limit=3)
+                yield Measurement(f"{name}: leader changes", _most_changes(run.cluster), target=1, hard_limit=3)
 
 
 @cache
@@ -154,7 +157,7 @@ def setup_fsync(run: Run, *, mebibytes: int = _MEBIBYTES) -> None:
 
 
 def fsync_cost(run: Run, *, mebibytes: int = _MEBIBYTES) -> Iterator[Measurement]:
-    """F-11: the rate of `kafka-producer-perf-test.sh` with fsync, relative to that without."""
+    """Measures the rate of `kafka-producer-perf-test.sh` with fsync, relative to that without."""
     ack = java.produce(run, "ack", mebibytes << 10, 1024)
     page = java.produce(run, "page", mebibytes << 10, 1024)
-    yield Measurement("mode ack relative to mode page (F-11), %", 100 * ack / page, more_is_better=True, target=50)
+    yield Measurement("rate with fsync relative to without, %", 100 * ack / page, more_is_better=True, target=50)

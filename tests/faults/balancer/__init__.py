@@ -1,1 +1,1 @@
-"""The balancer: growing, repairing and draining a cluster with no command but the intent."""
+"""The balancer moves replicas by itself when brokers are added, lost or marked for draining."""

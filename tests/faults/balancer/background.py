@@ -13,7 +13,8 @@ from harness.chaos.rig import Rig
 from harness.history import History
 from harness.waiting import until
 
-#: A fault without effect, which begins only when the test lets it. The later faults of its round wait for that.
+#: A fault without effect, called a hold, which begins only when the test allows it. The later faults of the same round
+#: of `ottla chaos` wait for the hold.
 _HOLD = {
     "name": "hold", "resources": [], "scope": "all", "seconds": (0, 0), "loss": "nothing", "expects_fencing": False,
 }
@@ -55,7 +56,7 @@ class Background(Driver):
         self._meet()
 
     def strike(self) -> None:
-        """Lets the round's faults begin, and waits until all have ended."""
+        """Lets the faults of the current `ottla chaos` round begin, and waits until all of them have ended."""
         self._meet()
         self._meet()
         until("the faults to end", _LIMIT_S, lambda: not self._in_effect, poll_s=0.1)

@@ -36,7 +36,8 @@ RACKS = {1: "a", 2: "a", 3: "b", 4: "b", 5: "c", 6: "c"}
 #: A copy is not throttled below `min.insync.replicas`, so a round must leave some moving partitions above it.
 FAULTS = [
     "kill controller for 2s and kill 5 for 1s after 2s and cut 4 for 3s after 1s and freeze leader for 3s after 2s",
-    # All partitions of broker 5 may have a replica on the controller, so their target is cut off for longer than it.
+    # All partitions of broker 5 may have a replica on the controller, so broker 6, to which they move, is isolated for
+    # longer than the controller.
     "cut 6 for 7s and cut controller for 4s and kill 6 for 1s after 10s",
     "kill 6 for 1s and freeze controller for 3s after 1s and cut-replication 4 for 3s after 1s",
     "kill 4 for 1s and kill controller for 1s and cut leader for 3s after 2s",

@@ -63,7 +63,8 @@ class Copier:
                     if not error.args[0].txn_requires_abort() or errors == errors_max:
                         raise
                     self._producer.abort_transaction(10)
-                # In protocol version 1 a delayed request can affect the next transaction (guarantee `transaction-fencing`). A new epoch fences it.
+                # In protocol version 1 a delayed request can affect the next transaction (guarantee
+                # `transaction-fencing`). A new epoch fences it.
                 if errors or time.monotonic() - began > _SLOW_S:
                     self._producer = self._new_producer()
 

@@ -1,4 +1,4 @@
-"""One episode: `ottla chaos` injects the faults and checks its own workload, while foreign clients run beside it."""
+"""One episode: `ottla chaos` injects the faults and checks its own workload, while librdkafka clients run too."""
 
 import argparse
 import shutil
@@ -28,7 +28,8 @@ from harness.recorded import FinalRead
 from harness.replicas import unequal
 from harness.waiting import LimitExceeded, until
 
-#: The recovery deadline (guarantee recovery-after-faults) passed to the verifier. It includes the time that consumers need to reconnect.
+#: The recovery deadline (guarantee recovery-after-faults) passed to the verifier. It includes the time that consumers
+#: need to reconnect.
 _HEAL_LIMIT_MS = 60_000
 _NEVER = str(2**63 - 1)
 

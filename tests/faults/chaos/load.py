@@ -1,4 +1,4 @@
-"""The foreign clients of a chaos run: a librdkafka producer and consumer, and a consumer group.
+"""The third-party clients of a chaos run: a librdkafka producer and consumer, and a consumer group.
 
 Every operation and its result is recorded in the history.
 """

@@ -1,7 +1,8 @@
-"""Repeatedly simulate a power loss of all three nodes under load, in flush mode `page` (guarantee `acked-records-survive`).
+"""Repeatedly simulate a power loss of all three nodes under load, without fsync.
 
-The unflushed tail may be lost, but the controllers must report the possible loss, records acknowledged after the
-restart must survive, and the replicas must converge. `faults.chaos --faults power:all` tests flush mode `ack`.
+Unflushed records may be lost, but the controllers must report the possible loss, records acknowledged after the restart
+must survive, and the replicas must converge (guarantee `acked-records-survive`). `faults.chaos --faults power:all`
+tests the same with fsync.
 """
 
 import argparse
@@ -85,9 +86,10 @@ def _page(rig: Rig, arguments: argparse.Namespace, console: Console) -> None:
             f"ready after {took:.1f} s, all replicas equal; {elections:.0f} elections with possible loss"
         )
         if lost and elections <= 0:
-            raise Violation(
-                [f"acked-records-survive: {len(lost)} acknowledged records were lost, but no election reported a possible loss"]
-            )
+            raise Violation([
+                f"acked-records-survive: {len(lost)} acknowledged records were lost, "
+                "but no election reported a possible loss"
+            ])
         late = [ack for ack in lost if ack.acked_at > cut_at + took]
         if late or load.acks.errors:
             raise Violation([f"acknowledged after the restart but lost: {ack}" for ack in late] + load.acks.errors)

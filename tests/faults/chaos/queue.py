@@ -1,4 +1,6 @@
-"""A share group that works through the librdkafka topic (rules `two-locks`, `finished-record-redelivered`, `record-never-finished`)."""
+"""A share group that works through the librdkafka topic (rules `two-locks`, `finished-record-redelivered`,
+`record-never-finished`).
+"""
 
 from collections.abc import Sequence
 

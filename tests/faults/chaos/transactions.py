@@ -167,12 +167,18 @@ class CopyJob:
 
 
 def open_transactions(rig: Rig) -> list[str]:
-    """Waits until no partition has an open transaction, and returns a finding if one remains (guarantee `transactions-time-out`)."""
+    """Waits until no partition has an open transaction, and returns a finding if one remains.
+
+    See the guarantee `transactions-time-out`.
+    """
     deadline = time.monotonic() + _OPEN_LIMIT_S
     while True:
         listed = rig.cluster.cli.attempt("transaction list --open")
         if listed.code == _NOT_FOUND:
             return []
         if time.monotonic() > deadline:
-            return [f"transactions-time-out: transactions are still open after {_OPEN_LIMIT_S:.0f} s: {listed.out}{listed.err}"]
+            return [
+                f"transactions-time-out: transactions are still open after {_OPEN_LIMIT_S:.0f} s: "
+                f"{listed.out}{listed.err}"
+            ]
         time.sleep(0.2)

@@ -11,7 +11,7 @@ from faults.clients.fleet import Client
 
 
 class Harm(enum.StrEnum):
-    """Anything worse than a wait."""
+    """The ways in which a fault can harm a client, other than by delaying it."""
 
     #: Acknowledged records that are not in the log, or offsets that a member skipped.
     LOST = "lost"

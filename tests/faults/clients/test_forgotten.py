@@ -1,4 +1,7 @@
-"""No client stores a record twice if the partition forgets its producer between a batch and the retry (guarantee `idempotent-writes`)."""
+"""No client stores a record twice if the partition forgets its producer between a batch and the retry.
+
+See the guarantee `idempotent-writes`.
+"""
 
 import time
 from collections.abc import Callable

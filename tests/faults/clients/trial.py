@@ -23,7 +23,8 @@ from harness.waiting import LimitExceeded, until
 
 #: Twice the longest default timeout of a request.
 _LIMIT_S = 120
-#: The feed leaves a silent leader at once, so that a member's stall is its own.
+#: Settings of the producer that feeds the group members. It leaves an unresponsive leader at once, so that a measured
+#: stall is due to the member and not to this producer.
 _FEEDER = {
     "socket.timeout.ms": 1000, "socket.connection.setup.timeout.ms": 1000, "api.version.request.timeout.ms": 1000,
 }
@@ -86,7 +87,7 @@ def _create(bootstrap: str, names: Sequence[str]) -> None:
 
 
 def _wait_for_progress(clients: Sequence[Client]) -> list[Client]:
-    """Returns the clients that made none."""
+    """Waits for every client to make progress, and returns the clients that made none."""
     since = time.monotonic()
 
     def idle() -> list[Client]:

@@ -94,7 +94,7 @@ def _check(cluster: Cluster, load: SteadyLoad, ends_before: dict[int, int], cons
     violations = found.violations
     for partition, (_, end) in reader.bounds.items():
         if end < ends_before.get(partition, 0):
-            violations.append(f"partition {partition}: end offset {end} is below {ends_before[partition]}")  # `monotonic-offsets`
+            violations.append(f"partition {partition}: end offset {end} is below {ends_before[partition]}")
     if violations:
         raise Violation(violations)
     console.step(f"checked: {len(found.places):,} records in the log, {len(promised):,} acknowledged among them")

@@ -1,4 +1,7 @@
-"""Power cuts on real file systems, while segments roll, expire and are compacted (docs/operations/file-systems.md)."""
+"""Power losses on real file systems while segments roll, expire and are compacted.
+
+See docs/operations/file-systems.md.
+"""
 
 import errno
 import itertools
@@ -36,7 +39,8 @@ TOPICS = {
     "expiring": {"segment.ms": "100", "retention.bytes": "5000", "file.delete.delay.ms": "0"},
     "compacted": {"segment.ms": "300", "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.03"},
 }
-#: Records per second. Before each cut, the logs of `kept` get enough appends to keep their tails in memory (ADR 68).
+#: Records per second, by topic. Before each power loss, the logs of `kept` get enough appends that they buffer their
+#: newest records in memory (ADR 68).
 RATES = {"kept": 500, "expiring": 30, "compacted": 30}
 KEPT_RECORDS_MIN = 400
 

@@ -1,4 +1,4 @@
-"""A killed node whose busy logs had their tails in memory."""
+"""Recovery of a killed node whose busy logs had their newest records buffered in memory (ADR 68)."""
 
 from harness import raw, topics
 from harness.batches import batch_of

@@ -31,7 +31,8 @@ def play(cluster: OttlaProcesses, history: History) -> None:
             for _ in cluster.node_ids:
                 _round(cluster)
     except LimitExceeded:
-        # Brokers that notice a loss leave the partition without a leader (guarantee `safe-truncation`), and so without a log to verify.
+        # Brokers that notice a loss leave the partition without a leader (guarantee `safe-truncation`), and so without
+        # a log to verify.
         cluster.cli.attempt("topic elect-leaders --all --unclean")
         raise
     finally:

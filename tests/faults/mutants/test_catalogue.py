@@ -46,14 +46,16 @@ def _simulator(code: int, *results: tuple[str, str | None]) -> list[str]:
 
 class TestSimulation:
     def test_simulator_results_that_include_a_run_without_a_mutant_are_accepted(self) -> None:
-        found = list(simulation.results(_simulator(0, ("AckBeforeReplication", "acked-records-survive"), ("none", None))))
+        caught = ("AckBeforeReplication", "acked-records-survive")
+        found = list(simulation.results(_simulator(0, caught, ("none", None))))
         assert [result.good for result in found] == [True, True]
         found = list(simulation.results(_simulator(1, ("AckBeforeReplication", None), ("none", None))))
         assert [result.good for result in found] == [False, True]
 
     def test_an_early_exit_or_a_contradictory_exit_code_raises(self) -> None:
+        caught = ("AckBeforeReplication", "acked-records-survive")
         for command in (
-            _simulator(0, ("AckBeforeReplication", "acked-records-survive")), _simulator(101, ("AckBeforeReplication", "acked-records-survive"), ("none", None)),
+            _simulator(0, caught), _simulator(101, caught, ("none", None)),
             _simulator(0, ("AckBeforeReplication", None), ("none", None)), ["false"],
         ):
             with pytest.raises(simulation.SimulatorError):

@@ -19,7 +19,8 @@ TOPIC, PARTITIONS = "half-alive", 6
 NODES = (1, 2, 3)
 #: Each node has its own address, so all can use this port.
 REPLICATION_PORT = 19091
-#: How long a node may keep its roles. A stutter takes longest to tell from a hiccup: about 8 s.
+#: How long a slow node may keep its leaderships. Repeated short pauses take longest to tell from a single harmless
+#: pause: about 8 s.
 DEMOTION_LIMIT_S = 30.0
 
 
@@ -57,7 +58,7 @@ class Scene:
         return sorted(NODES, key=lambda node: node != active)
 
     def block(self, caller: int, callee: int) -> None:
-        """Cuts the connections that `caller` opens to the cluster ports of `callee`."""
+        """Blocks the connections that `caller` opens to the cluster ports of `callee`."""
         self.network.block(caller, callee, (REPLICATION_PORT, self.cluster.nodes[callee].controller_port))
 
     def partitions(self, via: Collection[int]) -> dict[int, Partition]:
@@ -89,8 +90,13 @@ class Scene:
         return True
 
     def check_writes(self, load: SteadyLoad, since: float) -> None:
-        """Checks that every partition takes writes now, and has not paused for long since `since` (guarantee `majority-stays-writable`)."""
+        """Checks that every partition takes writes now, and has not paused for long since `since`.
+
+        See the guarantee `majority-stays-writable`.
+        """
         flows(load, range(PARTITIONS), PROGRESS_LIMIT_S)
         silence = longest_silence(load, PARTITIONS, since)
         self.world.measure("longest time without an acknowledgement", f"{silence:.1f} s")
-        self.world.check(silence < PROGRESS_LIMIT_S, "majority-stays-writable", f"a partition took no write for {silence:.1f} s")
+        self.world.check(
+            silence < PROGRESS_LIMIT_S, "majority-stays-writable", f"a partition took no write for {silence:.1f} s"
+        )

@@ -1,4 +1,6 @@
-"""Flips bits on disk (guarantees `corruption-detected`, `crash-recovery`). Corrupt data must never be served, and the replica must be repaired."""
+"""Flips bits on disk (guarantees `corruption-detected`, `crash-recovery`). Corrupt data must never be served, and the
+replica must be repaired.
+"""
 
 import json
 import os
@@ -58,7 +60,11 @@ def _rot(world: World, find: Find) -> None:
             for partition in range(PARTITIONS):
                 _flip(_segments(cluster, partition)[1 + partition])
             damaged = _scrub_directory(world, cluster)
-            if world.check(damaged == PARTITIONS, "corruption-detected", f"`ottla scrub --data-dir` found {damaged} damaged batches"):
+            if world.check(
+                damaged == PARTITIONS,
+                "corruption-detected",
+                f"`ottla scrub --data-dir` found {damaged} damaged batches",
+            ):
                 world.confirm_fault(f"{damaged} batches on node {_VICTIM} are corrupt")
             find(world, cluster, load)
             _check_recovery(world, cluster, began)
@@ -90,7 +96,9 @@ def _scrub(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
     result = cluster.cli.attempt("scrub -o json")
     found = [damaged for row in json.loads(result.out or "[]") for damaged in row["found"]]
     world.check(result.code == 1 and len(found) == PARTITIONS, "corruption-detected", f"{result}")
-    world.check(not any(damaged["lost"] for damaged in found), "corruption-detected", f"falsely reported as lost: {found}")
+    world.check(
+        not any(damaged["lost"] for damaged in found), "corruption-detected", f"falsely reported as lost: {found}"
+    )
 
 
 def _read(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> None:

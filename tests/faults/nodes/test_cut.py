@@ -1,4 +1,5 @@
-"""Tests network partitions (guarantees `fast-failover`, `epoch-fencing`), with each node in its own network namespace."""
+"""Tests network partitions (guarantees `fast-failover`, `epoch-fencing`), with each node in its own network namespace.
+"""
 
 import time
 from collections.abc import Callable
@@ -81,12 +82,15 @@ def test_a_leader_in_a_network_partition_is_replaced_without_data_loss(world: Wo
 
 
 def test_an_active_controller_in_a_network_partition_is_replaced(world: World) -> None:
-    """The active controller is partitioned from the rest of the cluster (guarantees `epoch-fencing`, `durable-metadata`)."""
+    """The active controller is partitioned from the rest of the cluster.
+
+    See the guarantees `epoch-fencing` and `durable-metadata`.
+    """
     _scene(world, lambda scene: _cut_off(scene, active=True))
 
 
 def test_a_broker_that_cannot_reach_the_controllers_causes_no_data_loss(world: World) -> None:
-    """A node loses only its controller traffic. Clients and replication still reach it (guarantees `fast-failover`, `epoch-fencing`)."""
+    """A node loses only its controller traffic. Clients and replication still reach it."""
     _scene(world, _cut_from_controllers)
 
 
@@ -236,5 +240,9 @@ def _partial(scene: _Scene) -> None:
     run_for(scene.load, 3)
     after = {n: p.leader for n, p in raw.describe(scene.addresses(active), TOPIC).items()}
     deposed = {before[n] for n in before if before[n] != after.get(n)}
-    scene.world.check(deposed in ({one}, {other}), "epoch-fencing, slow-nodes-demoted", f"nodes {deposed} lost leaderships, not one end")
+    scene.world.check(
+        deposed in ({one}, {other}),
+        "epoch-fencing, slow-nodes-demoted",
+        f"nodes {deposed} lost leaderships, not one end",
+    )
     scene.network.heal(one)

@@ -1,4 +1,4 @@
-"""A leader that was replaced without its knowledge tells each producer the truth about its batch (ADR 54)."""
+"""A leader that was replaced without its knowledge reports to producers whether their batches survived (ADR 54)."""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -106,7 +106,10 @@ def test_the_cluster_survives_a_full_metadata_disk_on_the_active_controller(worl
 
 
 def _check_exit_reason(world: World, cluster: OttlaProcesses, victim: int) -> None:
-    """If the node exited because its metadata store is full, checks the exit code and the logged reason (guarantee `durable-metadata`)."""
+    """If the node exited because its metadata store is full, checks the exit code and the logged reason.
+
+    See the guarantee `durable-metadata`.
+    """
     if cluster.process(victim).alive:
         world.step(f"node {victim} is still running")
         return
@@ -148,7 +151,11 @@ def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, st
         led = leaders(topics.admin(cluster.bootstrap), TOPIC)
         open_since = load.first_acks_after(began, 0).keys()
         stuck = {number: led.get(number) for number in range(PARTITIONS) if number not in open_since}
-        world.check(False, "full-disk-tolerance, fast-failover", f"{state}: no acknowledgement in {FOLLOWER_LIMIT_S:.0f} s; leaders: {stuck}")
+        world.check(
+            False,
+            "full-disk-tolerance, fast-failover",
+            f"{state}: no acknowledgement in {FOLLOWER_LIMIT_S:.0f} s; leaders: {stuck}",
+        )
     else:
         world.measure(f"{state}: longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
     led_here = [n for n, leader in leaders(topics.admin(cluster.bootstrap), TOPIC).items() if leader == _VICTIM]
@@ -156,13 +163,19 @@ def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, st
     promised = len(load.acks.places())
     reader = LogReader(cluster.bootstrap, TOPIC, limit_s=30)
     read = sum(1 for _ in reader)
-    world.check(read >= promised, "full-disk-tolerance", f"{state}: {read} records can be read of {promised} acknowledged")
-    create_topic(world, cluster, f"{state.replace(' ', '-')}-topic", "full-disk-tolerance, fast-failover", CONTROLLER_LIMIT_S)
+    world.check(
+        read >= promised, "full-disk-tolerance", f"{state}: {read} records can be read of {promised} acknowledged"
+    )
+    create_topic(
+        world, cluster, f"{state.replace(' ', '-')}-topic", "full-disk-tolerance, fast-failover", CONTROLLER_LIMIT_S
+    )
 
 
 def _leaves_the_isr(world: World, cluster: OttlaProcesses) -> None:
     began = time.monotonic()
-    if check_partitions(world, cluster, TOPIC, "full-disk-tolerance", FOLLOWER_LIMIT_S, lambda it: _VICTIM not in it.isr):
+    if check_partitions(
+        world, cluster, TOPIC, "full-disk-tolerance", FOLLOWER_LIMIT_S, lambda it: _VICTIM not in it.isr
+    ):
         world.step(f"node {_VICTIM} is in no ISR, {time.monotonic() - began:.1f} s later")
 
 
@@ -174,7 +187,9 @@ def _check_recovery(world: World, cluster: OttlaProcesses, disk: SmallDisk, load
     began = time.monotonic()
     disk.release()
     world.step(f"space restored: {disk.free_bytes >> 20} MiB")
-    if not check_partitions(world, cluster, TOPIC, "full-disk-tolerance, recovery-after-faults", HEAL_LIMIT_S, topics.Partition.is_in_sync):
+    if not check_partitions(
+        world, cluster, TOPIC, "full-disk-tolerance, recovery-after-faults", HEAL_LIMIT_S, topics.Partition.is_in_sync
+    ):
         return
     world.measure("time from freeing space to full ISRs, under load", f"{time.monotonic() - began:.1f} s")
     offline = cluster.metric(_VICTIM, "kafka_log_logmanager_offlinelogdirectorycount")

@@ -1,4 +1,7 @@
-"""One node is slow or half connected, and the other two serve the clients that were there before (guarantees `slow-nodes-demoted`, `majority-stays-writable`)."""
+"""One node is slow or partly unreachable, and the other two keep serving the existing clients.
+
+See the guarantees `slow-nodes-demoted` and `majority-stays-writable`.
+"""
 
 import time
 from collections.abc import Callable, Collection, Iterator
@@ -24,7 +27,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated("net", "
 
 _RATE = 120.0
 _HANG = "write-delay=600000 sync-delay=600000"
-#: After a first demotion (guarantee slow-nodes-demoted).
+#: How long a broker must be healthy before its first demotion ends.
 _HEALTHY_PERIOD_S = 5.0
 #: Runs a test with the fault on the active controller's node, and on another: an index into `Scene.roles`.
 _both_roles = pytest.mark.parametrize("role", [0, 1], ids=["controller", "other"])
@@ -72,7 +75,9 @@ def _serving(scene: Scene) -> Iterator[_Clients]:
             world.violations += group.drain(len(load.acks)) + group.leave()
         report = verdict.read(group)
         world.violations += report.violations
-        world.check(not report.redelivered, "majority-stays-writable", f"the group got {report.redelivered} records again")
+        world.check(
+            not report.redelivered, "majority-stays-writable", f"the group got {report.redelivered} records again"
+        )
         verify(world, cluster, TOPIC, load)
         world.verdict()
 
@@ -137,7 +142,7 @@ def _wrong_address(scene: Scene, node: int) -> Iterator[None]:
         scene.cluster.start_node(node)
 
     restart(scene.network.vacant)
-    # It has left every ISR with its stop already, so only the log shows that the others call it in vain.
+    # The node left every ISR when it stopped, so only the log shows that the other nodes cannot reach it.
     until("a demotion", 60, partial(demotions.logged, scene.cluster), poll_s=0.2)
     scene.world.confirm_fault(f"node {node} advertises {scene.network.vacant}")
     yield
@@ -174,7 +179,9 @@ def test_two_healthy_nodes_take_over_from_a_slow_or_partly_unreachable_one(world
         assert victim in {partition.leader for partition in scene.partitions(NODES).values()}
         with _FAULTS[fault](scene, victim):
             _check_replaced(clients, victim, began)
-            scene.expect("another controller is active", "slow-nodes-demoted", lambda: any(map(scene.is_active, others)), began)
+            scene.expect(
+                "another controller is active", "slow-nodes-demoted", lambda: any(map(scene.is_active, others)), began
+            )
             create_topic(world, scene.cluster, "meanwhile", "majority-stays-writable", PROGRESS_LIMIT_S, others)
 
 
@@ -199,7 +206,7 @@ def test_a_hung_disk_does_not_affect_the_replicas_on_the_brokers_other_disk(worl
 
 @_both_roles
 def test_one_of_two_idle_brokers_that_cannot_reach_each_other_is_demoted(world: World, role: int) -> None:
-    """One of them is demoted before any write has to wait for it."""
+    """One of the two brokers is demoted before any write has to wait for it."""
     scene = Scene(world)
     with _serving(scene) as clients:
         ends = scene.roles()[role], scene.roles()[2]
@@ -208,7 +215,9 @@ def test_one_of_two_idle_brokers_that_cannot_reach_each_other_is_demoted(world: 
             began = time.monotonic()
             scene.block(*ends)
             scene.block(*reversed(ends))
-            scene.expect("one of them has left the ISRs", "slow-nodes-demoted", lambda: any(map(scene.has_left, ends)), began)
+            scene.expect(
+                "one of them has left the ISRs", "slow-nodes-demoted", lambda: any(map(scene.has_left, ends)), began
+            )
         with _filtered(scene, *ends):
             clients.check_progress(time.monotonic())
 
@@ -219,11 +228,15 @@ def test_a_broker_that_is_demoted_again_must_stay_healthy_twice_as_long_to_retur
         victim = scene.roles()[1]
         for period_s in (_HEALTHY_PERIOD_S, 2 * _HEALTHY_PERIOD_S):
             with _slow_syncs(scene, victim):
-                scene.expect("it has left the ISRs", "slow-nodes-demoted", lambda: scene.has_left(victim), time.monotonic())
+                scene.expect(
+                    "it has left the ISRs", "slow-nodes-demoted", lambda: scene.has_left(victim), time.monotonic()
+                )
                 ended = time.monotonic()
             if scene.expect("it has returned", "slow-nodes-demoted", lambda: not scene.has_left(victim), ended):
                 took = time.monotonic() - ended
-                world.check(took >= period_s, "slow-nodes-demoted", f"it returned after {took:.1f} s, not {period_s:.0f} s")
+                world.check(
+                    took >= period_s, "slow-nodes-demoted", f"it returned after {took:.1f} s, not {period_s:.0f} s"
+                )
             until("every replica in sync", HEAL_LIMIT_S, scene.is_whole, poll_s=0.1)
         world.check(len(demotions.logged(scene.cluster)) >= 2, "probe", "the logs do not show both demotions")
 
@@ -239,7 +252,9 @@ def test_a_slow_node_returns_to_the_isrs_when_a_second_one_dies(world: World, ro
             return {partition.isr for partition in scene.partitions(left).values()} == {left}
 
         with _slow_syncs(scene, slow):
-            scene.expect("the slow node has left the ISRs", "slow-nodes-demoted", lambda: scene.has_left(slow), time.monotonic())
+            scene.expect(
+                "the slow node has left the ISRs", "slow-nodes-demoted", lambda: scene.has_left(slow), time.monotonic()
+            )
             killed = scene.cluster.kill(dead)
             scene.expect("the slow node is in every ISR", "slow-nodes-demoted", is_needed, killed)
             clients.check_progress(killed)
@@ -262,7 +277,9 @@ def test_the_backup_goes_on_without_an_unreachable_broker(world: World) -> None:
         with _replication_port(scene, 3):
             scene.expect("node 3 has left the ISRs", "slow-nodes-demoted", lambda: scene.has_left(3), began)
             known = points()
-            scene.expect("two more restore points", "majority-stays-writable", lambda: len(points() - known) >= 2, began)
+            scene.expect(
+                "two more restore points", "majority-stays-writable", lambda: len(points() - known) >= 2, began
+            )
 
 
 def test_no_broker_is_demoted_if_all_are_slow(world: World) -> None:

@@ -1,4 +1,6 @@
-"""Tests EIO from the disk (guarantee `disk-failure-isolation`). The directory goes offline immediately and stays so until a restart."""
+"""Tests EIO from the disk (guarantee `disk-failure-isolation`). The directory goes offline immediately and stays so
+until a restart.
+"""
 
 import signal
 import time
@@ -105,12 +107,16 @@ def _log_directory(world: World, plan: str) -> None:
 def _check_failover(
     world: World, cluster: OttlaProcesses, load: SteadyLoad, began: float, led: set[int]
 ) -> None:
-    if check_partitions(world, cluster, TOPIC, "disk-failure-isolation", FOLLOWER_LIMIT_S, lambda p: _VICTIM not in (p.leader, *p.isr)):
+    if check_partitions(
+        world, cluster, TOPIC, "disk-failure-isolation", FOLLOWER_LIMIT_S, lambda p: _VICTIM not in (p.leader, *p.isr)
+    ):
         world.measure("failed over and out of every ISR after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
     if flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S) is None:
         done = load.first_acks_after(began + 1, 0)
         stuck = sorted(set(range(PARTITIONS)) - done.keys())
-        world.check(False, "disk-failure-isolation, fast-failover", f"no acknowledgement in {FOLLOWER_LIMIT_S:.0f} s on {stuck}")
+        world.check(
+            False, "disk-failure-isolation, fast-failover", f"no acknowledgement in {FOLLOWER_LIMIT_S:.0f} s on {stuck}"
+        )
     world.measure("longest stall, failed leader", f"{slowest(load, began, led) * 1000:,.0f} ms")
     followed = set(range(PARTITIONS)) - led
     world.measure("longest stall, failed follower", f"{slowest(load, began, followed) * 1000:,.0f} ms")
@@ -143,5 +149,12 @@ def _restart_heals(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> N
         world.check(False, "disk-failure-isolation", f"SIGTERM did not stop the node with a failed directory: {error}")
         cluster.kill(_VICTIM)
     cluster.restart(_VICTIM)
-    check_partitions(world, cluster, TOPIC, "disk-failure-isolation, recovery-after-faults", HEAL_LIMIT_S, topics.Partition.is_in_sync)
+    check_partitions(
+        world,
+        cluster,
+        TOPIC,
+        "disk-failure-isolation, recovery-after-faults",
+        HEAL_LIMIT_S,
+        topics.Partition.is_in_sync,
+    )
     flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)

@@ -1,4 +1,7 @@
-"""Deletes one partition's directory on a running node. Only that replica may go offline (guarantee `disk-failure-isolation`)."""
+"""Deletes one partition's directory on a running node. Only that replica may go offline.
+
+See the guarantee `disk-failure-isolation`.
+"""
 
 import shutil
 import time
@@ -57,4 +60,6 @@ def _restart(world: World, cluster: OttlaProcesses, node: int) -> None:
     address, fields = place.address, requests.metadata(TOPIC)
     first = until("a response after the restart", 30, lambda: raw.try_call(address, "Metadata", 4, 30, **fields))
     partitions = raw.described(first)
-    world.check(len(partitions) == PARTITIONS, "consistent-metadata", f"the first response after the restart lists {partitions}")
+    world.check(
+        len(partitions) == PARTITIONS, "consistent-metadata", f"the first response after the restart lists {partitions}"
+    )

@@ -1,4 +1,7 @@
-"""Measures creation, failover and restart times and memory with thousands of partitions (guarantees `fast-failover`, `recovery-after-faults`)."""
+"""Measures creation, failover and restart times and memory with thousands of partitions.
+
+See the guarantees `fast-failover` and `recovery-after-faults`.
+"""
 
 import time
 from collections.abc import Mapping

@@ -1,4 +1,7 @@
-"""Tests nodes that find each other through a name server that is slow, fails or changes its answers (guarantee `majority-stays-writable`)."""
+"""Tests nodes that find each other through a name server that is slow, fails or changes its answers.
+
+See the guarantee `majority-stays-writable`.
+"""
 
 import socket
 import struct

@@ -1,4 +1,7 @@
-"""Loses the controller quorum. Produce and fetch must continue, but metadata must not change (guarantee `fast-failover`)."""
+"""Loses the controller quorum. Produce and fetch must continue, but metadata must not change.
+
+See the guarantee `fast-failover`.
+"""
 
 import time
 
@@ -55,7 +58,9 @@ def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, si
     world.check(whole, "fast-failover", f"{read} of {reader.total} records were read in {took:.1f} s")
     first = cluster.nodes[cluster.broker_ids[0]]
     refusal = raw.create(first.address, "never", 1, 2.0)
-    world.check(refusal is not None, "fast-failover, durable-metadata", "a topic was created without a controller quorum")
+    world.check(
+        refusal is not None, "fast-failover, durable-metadata", "a topic was created without a controller quorum"
+    )
 
 
 def _check_no_acks(world: World, cluster: OttlaProcesses, load: SteadyLoad, victim: int) -> None:
@@ -63,4 +68,8 @@ def _check_no_acks(world: World, cluster: OttlaProcesses, load: SteadyLoad, vict
     dead_at, first_record = time.monotonic(), len(load.acks)
     run_for(load, _SESSIONS_S)
     early = load.first_acks_after(dead_at, first_record)
-    world.check(not early, "fast-failover, acked-means-replicated", f"partitions {sorted(early)} acknowledged without ISR member {victim}")
+    world.check(
+        not early,
+        "fast-failover, acked-means-replicated",
+        f"partitions {sorted(early)} acknowledged without ISR member {victim}",
+    )

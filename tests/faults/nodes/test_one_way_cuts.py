@@ -1,8 +1,8 @@
-"""Every combination of one-way cuts between three nodes, on one cluster under load (guarantee `majority-stays-writable`).
+"""Every combination of one-way network partitions between three nodes, on one cluster under load.
 
-A is the active controller when a combination begins. The cut `A>B` stops the connections that A opens to the cluster
-ports of B, and no others. Combination N has the cuts whose bits are set in N, from the lowest: A>B, A>C, B>A, B>C, C>A,
-C>B. The simulator tries all of them, so the full tier has only a sample.
+A is the active controller when a combination begins. `A>B` blocks the connections that A opens to the cluster ports of
+B, and no others. Combination N blocks the links whose bits are set in N, from the lowest: A>B, A>C, B>A, B>C, C>A, C>B.
+The simulator tries all combinations, so the full tier has only a sample. See the guarantee `majority-stays-writable`.
 """
 
 import time
@@ -26,9 +26,9 @@ pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated("net", "
 _ROLES = "ABC"
 _CUTS = tuple(permutations(_ROLES, 2))
 _RATE = 120.0
-#: More than two session timeouts: a new active controller has had the time to judge the others too.
+#: How long links stay blocked: over two session timeouts, so that even a new active controller can fence brokers.
 _HOLD_S = 6.0
-#: Without a promise to check, the cuts only have to outlast one session timeout, so that the cluster reacts.
+#: If no availability is guaranteed, the links stay blocked for just over one session timeout, so the cluster reacts.
 _HOLD_UNPROMISED_S = 3.5
 
 
@@ -42,14 +42,14 @@ class _Combination:
 
     @property
     def is_promised(self) -> bool:
-        """Whether two nodes reach each other both ways."""
+        """Whether availability is guaranteed, which it is if two nodes reach each other in both directions."""
         return any({(one, other), (other, one)}.isdisjoint(self.cuts) for one, other in combinations(_ROLES, 2))
 
     def __str__(self) -> str:
         return f"{self.number} ({' '.join(map('>'.join, self.cuts)) or 'no cut'})"
 
 
-#: No calls from A, none to A, A and B apart, none from B, none to B, and a ring of cuts.
+#: No calls from A, none to A, A and B apart, none from B, none to B, and a ring of blocked links.
 _SAMPLE = (3, 20, 5, 12, 33, 25)
 
 
@@ -78,7 +78,7 @@ def test_writes_continue_with_every_combination_of_one_way_network_partitions(
 
 
 def _play(scene: Scene, load: SteadyLoad, combination: _Combination) -> float:
-    """Returns the longest time without an acknowledgement while the cuts lasted."""
+    """Returns the longest time without an acknowledgement while the links were blocked."""
     world, nodes, began = scene.world, dict(zip(_ROLES, scene.roles(), strict=True)), time.monotonic()
     callees = {nodes[callee] for _, callee in combination.cuts}
     for caller, callee in combination.cuts:
@@ -97,13 +97,17 @@ def _play(scene: Scene, load: SteadyLoad, combination: _Combination) -> float:
         f"{combination}, A is node {nodes['A']}, {'promised' if combination.is_promised else 'no promise'}: "
         f"{silence:.1f} s without an acknowledgement; writes {time.monotonic() - healed:.1f} s after the end"
     )
-    world.check(not combination.is_promised or silence < PROGRESS_LIMIT_S, "majority-stays-writable", f"{combination} stopped the writes")
+    world.check(
+        not combination.is_promised or silence < PROGRESS_LIMIT_S,
+        "majority-stays-writable",
+        f"{combination} stopped the writes",
+    )
     world.check(resumed, "recovery-after-faults", f"the writes did not resume after {combination}")
     return silence
 
 
 def _restart_all(scene: Scene) -> None:
-    """Makes the combinations independent: it ends demotions, relapses, grown deadlines and the backoff of TCP."""
+    """Restarts all nodes, so that no demotion, grown timeout or TCP backoff carries over to the next combination."""
     scene.cluster.kill(*NODES)
     scene.cluster.restart(*NODES)
 

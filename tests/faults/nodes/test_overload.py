@@ -1,4 +1,5 @@
-"""One of three equally limited nodes has more work than it can do. It is saturated, and not demoted (guarantee `slow-nodes-demoted`).
+"""One of three equally limited nodes has more work than it can do. It is saturated, and not demoted (guarantee
+`slow-nodes-demoted`).
 
 `OVERLOAD_SECONDS` sets the duration of each load.
 """
@@ -79,7 +80,9 @@ def test_the_quorum_works_while_all_disks_are_saturated(world: World) -> None:
             assert not running.done(), "the load ended before the first health check"
             while not running.done():
                 cluster.cli.run("cluster health")
-                world.check("no contact with the controller quorum" not in cluster.logs(), "slow-nodes-demoted", "it was lost")
+                world.check(
+                    "no contact with the controller quorum" not in cluster.logs(), "slow-nodes-demoted", "it was lost"
+                )
             running.result()
 
 

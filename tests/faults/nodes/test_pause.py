@@ -1,4 +1,7 @@
-"""Pauses a node for longer than the broker session timeout, then resumes it with stale state (guarantee `epoch-fencing`)."""
+"""Pauses a node for longer than the broker session timeout, then resumes it with stale state.
+
+See the guarantee `epoch-fencing`.
+"""
 
 import signal
 import time
@@ -115,7 +118,9 @@ def test_a_group_coordinator_returns_no_stale_offsets_after_a_pause(world: World
                 world.measure("a commit succeeded elsewhere after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
                 witness = next(node for node in cluster.node_ids if node != coordinator)
                 successor = _coordinator(cluster, witness)
-                world.check(successor != coordinator, "committed-offsets-survive", "the paused node is named as coordinator")
+                world.check(
+                    successor != coordinator, "committed-offsets-survive", "the paused node is named as coordinator"
+                )
                 early.send("OffsetFetch", 5, **fetch)
             late.send("OffsetFetch", 5, **fetch)
             for name, connection in (("sent during the pause", early), ("sent after the pause", late)):
@@ -183,7 +188,11 @@ def _check_not_stale(world: World, stale: Client, end: int) -> None:
     code, offset = requests.listed_offset(response) if response else (-1, -1)
     world.step(f"ListOffsets sent during the pause: error {code}, offset {offset}; the new leader returned {end}")
     old = response is not None and code == 0 and offset < end
-    world.check(not old, "epoch-fencing, monotonic-offsets", f"the old leader returned end offset {offset} after clients saw {end}")
+    world.check(
+        not old,
+        "epoch-fencing, monotonic-offsets",
+        f"the old leader returned end offset {offset} after clients saw {end}",
+    )
 
 
 def _is_led_without(others: list[tuple[str, int]], victim: int) -> bool:

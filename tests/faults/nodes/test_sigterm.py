@@ -1,4 +1,6 @@
-"""SIGTERM under load (guarantee `safe-rolling-restart`): a graceful stop, a second signal, and a stop that cannot finish."""
+"""SIGTERM under load (guarantee `safe-rolling-restart`): a graceful stop, a second signal, and a stop that cannot
+finish.
+"""
 
 import signal
 import time
@@ -38,7 +40,9 @@ def test_each_node_stops_gracefully_on_sigterm_under_load(world: World) -> None:
             flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
             stall = slowest(load, began)
             world.measure(f"node {node}{role}: longest stall", f"{stall * 1000:,.0f} ms (target 500)")
-            world.check(stall <= RESTART_STALL_LIMIT_S, "safe-rolling-restart", f"a partition stalled for {stall:.1f} s")
+            world.check(
+                stall <= RESTART_STALL_LIMIT_S, "safe-rolling-restart", f"a partition stalled for {stall:.1f} s"
+            )
             cluster.restart(node)
             topics.wait_in_sync(cluster, TOPIC)
 

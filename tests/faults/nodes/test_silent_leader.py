@@ -1,4 +1,7 @@
-"""The surviving brokers prompt clients to leave a frozen leader (ADR 41), and still list a fenced one (ADR 54)."""
+"""The surviving brokers make clients refresh metadata when a leader freezes, and still list a fenced broker.
+
+See ADR 41 and ADR 54.
+"""
 
 import itertools
 import time
@@ -21,7 +24,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timed]
 
 TOPIC, PARTITIONS, RATE = "silent", 3, 60.0
 _LIMIT_S = 60
-#: Longer than every wait of the test, so that only a prompt can make the clients leave the frozen node.
+#: Longer than every wait of the test, so that only a metadata refresh hint can make clients leave the frozen node.
 _NO_TIMEOUT = {"socket.timeout.ms": 300_000}
 _producer_ids = itertools.count(1 << 40)
 

@@ -1,4 +1,6 @@
-"""Tests disks with slow or hanging fsyncs (guarantee `slow-nodes-demoted`). `test_half_alive.py` has more, which need root."""
+"""Tests disks with slow or hanging fsyncs (guarantee `slow-nodes-demoted`). `test_half_alive.py` has more, which need
+root.
+"""
 
 import time
 
@@ -35,8 +37,24 @@ def test_writes_continue_while_every_fsync_of_one_node_hangs(world: World) -> No
         shim.plan("sync-delay=120000")
         until("a sync that hangs", 10, lambda: shim.hits("/log/") > 0)
         world.confirm_fault(f"syncs of node {_VICTIM} hang; it leads {sorted(led)}")
-        _bounded(world, load, followed, "partitions with a slow follower", "majority-stays-writable, fast-failover", _FOLLOWER_LIMIT_S, began)
-        _bounded(world, load, led, "partitions with a slow leader", "majority-stays-writable, slow-nodes-demoted", PROGRESS_LIMIT_S, began)
+        _bounded(
+            world,
+            load,
+            followed,
+            "partitions with a slow follower",
+            "majority-stays-writable, fast-failover",
+            _FOLLOWER_LIMIT_S,
+            began,
+        )
+        _bounded(
+            world,
+            load,
+            led,
+            "partitions with a slow leader",
+            "majority-stays-writable, slow-nodes-demoted",
+            PROGRESS_LIMIT_S,
+            began,
+        )
         held = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
         world.check(not held, "slow-nodes-demoted", f"node {_VICTIM} still leads {held}")
         run_for(load, 1)

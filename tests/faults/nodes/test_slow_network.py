@@ -1,4 +1,7 @@
-"""Tests that the timeouts between nodes follow a slow network and a busy machine (guarantee `majority-stays-writable`)."""
+"""Tests that the timeouts between nodes follow a slow network and a busy machine.
+
+See the guarantee `majority-stays-writable`.
+"""
 
 import os
 import subprocess

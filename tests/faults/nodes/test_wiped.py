@@ -1,4 +1,7 @@
-"""A node that lost its data rejoins with a new directory id and as a new voter (guarantees `leader-completeness`, `unique-node-identity`)."""
+"""A node that lost its data rejoins with a new directory id and as a new voter.
+
+See the guarantees `leader-completeness` and `unique-node-identity`.
+"""
 
 import shutil
 import time
@@ -64,7 +67,10 @@ def _is_never_elected_empty(world: World, cluster: OttlaProcesses, victim: int) 
 
 
 def _votes(world: World, cluster: OttlaProcesses, victim: int, before: Mapping[int, uuid.UUID]) -> None:
-    """Checks that the wiped node is a voter again, by killing another node and requiring a quorum (guarantee `unique-node-identity`)."""
+    """Checks that the wiped node is a voter again, by killing another node and requiring a quorum.
+
+    See the guarantee `unique-node-identity`.
+    """
 
     address = cluster.address(victim)
     active = cluster.wait_controller()

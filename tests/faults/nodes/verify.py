@@ -22,7 +22,8 @@ FAILOVER_LIMIT_S = 10.0  # Leader failover (guarantee `fast-failover`).
 FOLLOWER_LIMIT_S = 15.0  # Produce stall after a follower fails (guarantee `fast-failover`).
 CONTROLLER_LIMIT_S = 6.0  # Controller failover (guarantee `fast-failover`).
 RESTART_STALL_LIMIT_S = 3.0  # Produce stall during a graceful restart (guarantee `safe-rolling-restart`).
-PROGRESS_TARGET_S, PROGRESS_LIMIT_S = 5.0, 10.0  # Writes while one node has a fault (guarantee `majority-stays-writable`); the limit is `fast-failover`'s.
+#: How long writes may stall while one node has a fault (guarantee `majority-stays-writable`).
+PROGRESS_TARGET_S, PROGRESS_LIMIT_S = 5.0, 10.0
 HEAL_LIMIT_S = 60.0  # Full recovery after the faults end (guarantee `recovery-after-faults`).
 
 
@@ -58,7 +59,9 @@ def verify(
 
 
 def wait_recovered(world: World, cluster: OttlaProcesses, topic: str, limit_s: float = HEAL_LIMIT_S) -> str:
-    """Waits until every partition has a leader, a full ISR and identical replicas (guarantee `recovery-after-faults`). Returns a summary."""
+    """Waits until every partition has a leader, a full ISR and identical replicas (guarantee `recovery-after-faults`).
+    Returns a summary.
+    """
     began = world.console.elapsed_s
     if not check_partitions(world, cluster, topic, "recovery-after-faults", limit_s, topics.Partition.is_in_sync):
         return "NOT recovered"

@@ -1,4 +1,7 @@
-"""One node's wrong wall clock or retention default expires nothing early, and does not stop retention (guarantee `no-early-expiry`)."""
+"""One node's wrong wall clock or retention default expires nothing early, and does not stop retention.
+
+See the guarantee `no-early-expiry`.
+"""
 
 import time
 

@@ -1,4 +1,7 @@
-"""docs/operations/disks.md: brokers with several log directories (guarantees `disk-failure-isolation`, `stale-disks-detected`, `safe-reassignment`)."""
+"""docs/operations/disks.md: brokers with several log directories.
+
+See the guarantees `disk-failure-isolation`, `stale-disks-detected` and `safe-reassignment`.
+"""
 
 import json
 import shutil

@@ -1,4 +1,7 @@
-"""Copies of a running node, missing volumes, snapshots from different times, and readiness (guarantees `unique-node-identity`, `leader-completeness`, `safe-rolling-restart`)."""
+"""Copies of a running node, missing volumes, snapshots from different times, and readiness.
+
+See the guarantees `unique-node-identity`, `leader-completeness` and `safe-rolling-restart`.
+"""
 
 import re
 import shutil

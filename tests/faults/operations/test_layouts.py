@@ -1,4 +1,4 @@
-"""Clusters away from the defaults recover by themselves, or health says what is wrong."""
+"""Clusters with unusual settings recover by themselves, or `ottla cluster health` says what is wrong."""
 
 import shutil
 from pathlib import Path

@@ -1,4 +1,7 @@
-"""Files that disappear from one replica are fetched again, and never cost another replica its records (guarantee `stale-disks-detected`)."""
+"""Files that disappear from one replica are fetched again, and never cost another replica its records.
+
+See the guarantee `stale-disks-detected`.
+"""
 
 import shutil
 from collections.abc import Callable

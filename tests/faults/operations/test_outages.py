@@ -1,4 +1,7 @@
-"""After a crash before any checkpoint, a replica that has lost records must not cost the others theirs (guarantee `safe-truncation`)."""
+"""After a crash before any checkpoint, a replica that has lost records must not cost the others theirs.
+
+See the guarantee `safe-truncation`.
+"""
 
 import shutil
 import struct
@@ -32,7 +35,7 @@ def run(start_cluster: Callable[..., OttlaProcesses]) -> Scenario:
         entry = struct.pack(">iq", 0, len(run.acknowledged))
         return any(entry in file.read_bytes() for file in cluster.data_dir(node).glob("ottla-high-watermarks.*"))
 
-    # Until then, the followers cannot tell these records from writes that were in flight (ADR 63).
+    # Until the high watermarks are saved, followers cannot tell these records from writes in flight (ADR 63).
     until("the saved high watermarks", LIMIT_S, lambda: all(map(has_saved_high_watermark, (2, 3))))
     cluster.kill(2, 3)
     client = topics.admin(run.bootstrap)

@@ -1,4 +1,7 @@
-"""docs/operations/procedures.md: recovering a lost quorum (guarantee `safe-quorum-recovery`), and changing voters (guarantee `durable-metadata`)."""
+"""docs/operations/procedures.md: recovering a lost quorum (guarantee `safe-quorum-recovery`), and changing voters.
+
+See the guarantee `durable-metadata`.
+"""
 
 import shutil
 from pathlib import Path

@@ -1,4 +1,6 @@
-"""A node that refuses to start changes nothing on disk (guarantee `no-unrequested-deletion`). A directory only formatted by Kafka is accepted."""
+"""A node that refuses to start changes nothing on disk (guarantee `no-unrequested-deletion`). A directory only
+formatted by Kafka is accepted.
+"""
 
 import os
 import shutil

@@ -1,4 +1,7 @@
-"""The sections "Backup" and "Restore" of docs/operations/procedures.md: a stale data directory must not win (guarantee `stale-disks-detected`)."""
+"""The sections "Backup" and "Restore" of docs/operations/procedures.md: a stale data directory must not win.
+
+See the guarantee `stale-disks-detected`.
+"""
 
 import shutil
 

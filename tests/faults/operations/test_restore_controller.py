@@ -1,4 +1,7 @@
-"""The section "Restoring a controller" of docs/operations/procedures.md: committed metadata survives (guarantee `durable-metadata`)."""
+"""The section "Restoring a controller" of docs/operations/procedures.md: committed metadata survives.
+
+See the guarantee `durable-metadata`.
+"""
 
 import shutil
 from collections.abc import Callable

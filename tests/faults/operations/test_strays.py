@@ -1,4 +1,7 @@
-"""docs/operations/procedures.md, "Stray partitions": a log is deleted only on evidence of deletion (guarantee `no-unrequested-deletion`)."""
+"""docs/operations/procedures.md, "Stray partitions": a log is deleted only on evidence of deletion.
+
+See the guarantee `no-unrequested-deletion`.
+"""
 
 import re
 import shutil

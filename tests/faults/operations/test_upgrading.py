@@ -1,4 +1,7 @@
-"""The section "Upgrading" of docs/operations/procedures.md. A node with unstable levels stands for a newer binary."""
+"""The section "Upgrading" of docs/operations/procedures.md.
+
+A node that enables unstable feature levels plays the part of a newer binary.
+"""
 
 import shutil
 from pathlib import Path

@@ -1,6 +1,7 @@
 """Rolls a cluster from the previous release to this build, back, and forward again, and then finalizes the upgrade.
 
-Meanwhile a producer writes a topic, and a job copies it in transactions. Neither may see an error (guarantee `rollback-until-finalized`).
+Meanwhile a producer writes a topic, and a job copies it in transactions. Neither may see an error (guarantee
+`rollback-until-finalized`).
 """
 
 import signal

@@ -1,4 +1,4 @@
-"""The rounds of the backup, their cost and expiry, and the `ottla backup` commands."""
+"""Periodic restore points, their cost and expiry, and the `ottla backup` commands."""
 
 import json
 import threading
@@ -157,7 +157,7 @@ def test_expired_restore_points_and_the_objects_that_only_they_need_are_deleted(
     kept, idle, deleted = Topic(site, TIERED), Topic(site, PLAIN), Topic(site, TIERED)
     written = {kept: kept.fill(2500), idle: idle.fill(10)}
     rig.next_point()
-    # These records are in tails of their own, which no later point needs.
+    # The backup stores these records in objects of their own, which no later restore point needs.
     deleted.fill(2500, "erased")
     deleted.settle()
     point = rig.next_point()

@@ -128,7 +128,7 @@ def test_a_leader_that_skips_to_the_buckets_end_offset_rewrites_lost_transaction
     _elect_unclean(site, topic, elected=2)
     until("the markers", lambda: topic.offset(committed=False) >= 402)
     site.cluster.restart(1)
-    # One fetch from a copy has both tiers' records, so it depends on the markers.
+    # One fetch of a mirror gets both local and tiered records, so its result depends on the transaction markers.
     here = rig.start({"ottla.remote.storage.url": None}, brokers=1)
     assert Mirror(site, here, topic).check(topic).keys() == written
 

@@ -1,4 +1,4 @@
-"""Restoring a cluster: what comes back, drills, takeovers and interruptions."""
+"""Restoring a cluster from a backup: what comes back, read-only restores, takeovers and interruptions."""
 
 import shutil
 
@@ -22,7 +22,7 @@ Written = dict[Topic, list[str]]
 
 
 def _populate(rig: Rig, site: Site) -> Written:
-    """Fills a tiered and a plain topic, and waits for a point that has them."""
+    """Fills a tiered and a plain topic, and waits for a restore point that contains both."""
     tiered, plain = Topic(site, TIERED), Topic(site, PLAIN)
     written = {topic: topic.fill(2500) for topic in (tiered, plain)}
     tiered.settle()

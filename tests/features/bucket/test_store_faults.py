@@ -1,4 +1,4 @@
-"""A store that is slow, absent, lying, damaged or owned by another cluster."""
+"""An object store that is slow, unreachable, inconsistent, damaged or owned by another cluster."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""A tiered topic as clients see it: reads across the seam, retention, configs, compaction and deletion."""
+"""A tiered topic as clients see it: reads that span both tiers, retention, configs, compaction and deletion."""
 
 import time
 

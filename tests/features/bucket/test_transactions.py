@@ -108,7 +108,7 @@ def test_after_a_restore_old_producers_are_fenced_and_no_producer_id_is_reused(r
     topic.fill(10, "open", busy)
     busy.send_offset(group, 7)
     point = rig.next_point()
-    # The point knows neither this epoch nor these ids.
+    # The restore point contains neither this producer epoch nor these producer ids.
     later = idle.successor()
     used = {it.producer_id for it in (idle, busy, *(Producer(site, versions).start() for _ in range(6)))}
     site.destroy()

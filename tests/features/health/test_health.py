@@ -1,4 +1,7 @@
-"""Nothing reports a healthy cluster while nodes are dead or frozen, not even just after the fault (guarantee `accurate-health`)."""
+"""Nothing reports a healthy cluster while nodes are dead or frozen, not even just after the fault.
+
+See the guarantee `accurate-health`.
+"""
 
 import os
 from collections.abc import Callable
@@ -30,7 +33,7 @@ def test_the_last_running_node_of_three_reports_that_its_metadata_is_stale(
     active = cluster.wait_controller()
     survivor = active if leader_survives else active % 3 + 1
     victims, address = [node for node in cluster.nodes if node != survivor], cluster.nodes[survivor].http
-    # Together, or the second could still help to fence the first.
+    # Pause both nodes before killing them, or the second could still help to fence the first.
     for node in victims:
         cluster.pause(node)
     if fault == "kill":

@@ -1,4 +1,7 @@
-"""Health names the node, the disk or the link that makes no progress, without any traffic (guarantee `accurate-health`)."""
+"""Health names the node, the disk or the link that makes no progress, without any traffic.
+
+See the guarantee `accurate-health`.
+"""
 
 import json
 from pathlib import Path

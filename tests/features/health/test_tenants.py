@@ -1,4 +1,4 @@
-"""What a tenant does with its own topics does not falsify the checks of an administrator."""
+"""What a tenant does with its own topics does not distort the health checks that an administrator sees."""
 
 import itertools
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,4 @@
-"""What a mirror's source may grant here, and which of the broker's files a mirror may name."""
+"""Which ACLs a mirror may copy from its source, and which of the broker's files a mirror's config may name."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A copy equals its source, follows it, and is read-only. If it cannot follow, it stops and says so."""
+"""A mirrored topic equals its source, follows it and is read-only. If it cannot follow, it stops and reports why."""
 
 import os
 import shutil
@@ -82,7 +82,7 @@ def test_a_mirror_follows_new_topics_partitions_and_configs_but_keeps_local_over
     assert (own | PLAIN).items() <= copy.configs().items()
     assert {it["name"]: it["partitions"] for it in mirror.status()["topics"]} == {topic.topic: 2, new.topic: 1}
     assert other.topic not in topics.describe_all(here.admin)
-    # Neither the target's size limit nor its retention applies to a copy.
+    # Neither the target cluster's message size limit nor its retention applies to a mirrored topic.
     await_retention(here)
     mirror.check(topic)
 
@@ -329,7 +329,7 @@ def test_an_idle_mirrored_topic_is_copied_again_each_time_its_copy_is_deleted(so
     topic = Topic(source)
     topic.append("first")
     topic.append("second")
-    # So a deleted copy that still fetched would take the place of the new one.
+    # Kafka serves only the last entry for a partition, so a deleted copy that still fetched would starve the new copy.
     twice = requests.fetch(topic.topic, offset=0)
     (wanted,) = twice["Topics"]
     wanted["Partitions"].append(wanted["Partitions"][0] | {"FetchOffset": 2})

@@ -142,7 +142,7 @@ def test_a_forced_migration_is_exact_after_kafka_dies_during_a_transaction(
     transfer("source", source)
     mirror, safe = Mirror(source, here), commits("source")
     _catch_up(mirror)
-    # Varies the time between the last cut and the end of the source.
+    # Varies the time between the last consistent cut and the loss of the source cluster.
     more = sum(commits("source")) + 10 + 7 * number
     count.feed_until("more transfers", lambda: sum(commits("source")) >= more)
     until("an open transaction", lambda: any(it["CurrentTxnStartOffset"] >= 0 for it in debits.producers()))

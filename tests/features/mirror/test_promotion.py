@@ -1,4 +1,4 @@
-"""After a promotion, producers and groups go on where they were, and every transaction is whole or absent."""
+"""After a mirror's promotion, producers and groups continue, and every transaction is whole or absent."""
 
 from contextlib import closing
 
@@ -283,7 +283,7 @@ def test_a_restore_after_a_forced_promotion_does_not_bring_back_truncated_record
     keys, group = topic.fill(100), GroupOffset(topic)
     group.commit(42)
     mirror = Mirror(source, here, topic, options="--throttle 30000").wait()
-    # The copy and its backup get a part of these records, but no cut has them all.
+    # The mirror and its backup get a part of these records, but no consistent cut contains all of them.
     topic.fill(3000, "open", producer)
     until("records beyond the cut", lambda: topic.at(here).offset(committed=False) >= 300)
     rig.next_point()
@@ -339,7 +339,7 @@ def test_a_mirror_that_missed_a_tombstone_or_marker_removed_by_compaction_is_not
     if missed == "tombstone":
         producer.commit()
     mirror = Mirror(source, here, topic).wait()
-    # With this, the age of the copy gives no hint.
+    # With this long retention, the age of the copy does not reveal that the source may have removed a marker.
     topic.at(here).configure({"delete.retention.ms": "86400000"})
     mirror.pause()
     if missed == "tombstone":
@@ -377,7 +377,7 @@ def test_a_mirror_detects_a_missed_abort_marker_although_the_key_was_written_aga
     ))
     mirror.run("resume")
     mirror.reports("problems", "may have removed the end of the transaction", limit_s=30)
-    # Now neither side shows for how long the marker was kept.
+    # Now neither cluster's config shows how briefly the transaction marker was kept.
     topic.configure({"delete.retention.ms": "86400000"})
     mirror.run("promote", "--no-wait")
     mirror.reports("problems", "before its end was copied")
@@ -388,7 +388,7 @@ def test_a_mirror_detects_a_missed_abort_marker_although_the_key_was_written_aga
 
 
 def _hold_cut(mirror: Mirror, scratch: Topic) -> None:
-    """Recreates a topic on the source, after which the partitions that transactions tie to it get no further cut."""
+    """Recreates a source topic, so the consistent cut stops advancing for partitions that share its transactions."""
     scratch.brokers.cli.run(f"topic delete {scratch.topic} --yes")
     scratch.brokers.cli.run(f"topic create {scratch.topic} -p 1")
     mirror.reports("problems", "recreated")
@@ -406,7 +406,7 @@ def test_a_stuck_mirror_topic_delays_only_partitions_that_share_transactions_wit
         producer.send(scratch, "credit")
         producer.commit()
     keys = plain.fill(2500)
-    # Uploads stop at the cut.
+    # Uploads to the bucket stop at the consistent cut.
     until("the upload", lambda: plain.at(here).offset(LATEST_TIERED) >= 1_999)
     mirror.promote("--force")
     assert plain.at(here).keys()[:2000] == keys[:2000]

@@ -1,4 +1,4 @@
-"""A standby that also has tiering or a backup."""
+"""A standby cluster, which mirrors another, that also has tiered storage or a backup."""
 
 import shutil
 from pathlib import Path

@@ -1,4 +1,7 @@
-"""The subscriptions of one tenant neither hide the lag of another nor make a measurement unbounded (guarantee `tenant-fairness`)."""
+"""The subscriptions of one tenant neither hide the lag of another nor make a measurement unbounded.
+
+See the guarantee `tenant-fairness`.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path

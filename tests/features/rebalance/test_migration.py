@@ -57,7 +57,10 @@ def test_a_group_migrates_to_the_consumer_protocol_and_back_across_coordinator_f
 
 
 def _fail_over(cluster: LocalCluster, group: Group) -> None:
-    """Kills the coordinator. Every member must go on committing, with no change of its assignment (guarantee `groups-stabilize`)."""
+    """Kills the coordinator. Every member must go on committing, with no change of its assignment.
+
+    See the guarantee `groups-stabilize`.
+    """
     moves = [member.moved_at for member in group.present]
     victim = Brokers(cluster).coordinator(group.name, GROUP)
     later = cluster.kill(victim) + 3  # Three heartbeat intervals.

@@ -52,4 +52,4 @@ def secured_node(
         yield SecuredNode(listeners, pki, pki.issue("alice"), provider)
         if target != "kafka":
             log = cluster.log(1)
-            assert PASSWORD not in log and "eyJ" not in log, "a password or token was logged (guarantee malformed-input-rejected)"
+            assert PASSWORD not in log and "eyJ" not in log, "a password or token was logged"

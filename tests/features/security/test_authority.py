@@ -1,4 +1,4 @@
-"""Nobody has authority by a fallback or from a revoked credential, and HTTP is closed by default."""
+"""No default setting or revoked credential grants administrative rights, and HTTP is closed by default."""
 
 import re
 import shutil

@@ -1,4 +1,7 @@
-"""Only authenticated peers with CLUSTER_ACTION reach gRPC, on the controller port and on the shared port (guarantee `access-control`)."""
+"""Only authenticated peers with CLUSTER_ACTION reach gRPC, on the controller port and on the shared port.
+
+See the guarantee `access-control`.
+"""
 
 import re
 import socket
@@ -160,7 +163,7 @@ def test_sasl_sessions_between_nodes_expire_unless_the_node_reauthenticates(
 
 @pytest.mark.full
 def test_connections_are_limited_without_locking_out_nodes(credentials: Credentials, start_cluster: Start) -> None:
-    # One address gets eight of eleven.
+    # With a limit of eleven connections between nodes, one address may hold at most eight.
     cluster = start_cluster(settings(credentials, "SASL_PLAINTEXT") | {"ottla.peer.connections.max": "11"}, brokers=1)
     for port in _ports(cluster):
         with ExitStack() as stack:

@@ -1,4 +1,7 @@
-"""Ottla's transactions across broker failures, restarts and compaction (guarantees `atomic-transactions`, `transactions-time-out`, `transaction-fencing`, `read-committed-isolation`)."""
+"""Ottla's transactions across broker failures, restarts and compaction.
+
+See the guarantees `atomic-transactions`, `transactions-time-out`, `transaction-fencing` and `read-committed-isolation`.
+"""
 
 import time
 from collections.abc import Callable
@@ -27,7 +30,7 @@ def brokers(start_cluster: Callable[..., LocalCluster]) -> Brokers:
 
 
 def restart_all(cluster: LocalCluster, how: str = "kill") -> None:
-    """Restarts all nodes after a "stop", a "kill", or a kill and the loss of all derived files ("rebuild", `crash-recovery`)."""
+    """Restarts all nodes after a "stop", a "kill", or a kill and the loss of all derived files ("rebuild")."""
     if how == "stop":
         with ThreadPoolExecutor() as pool:
             list(pool.map(cluster.stop, cluster.node_ids))

@@ -19,7 +19,10 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 @pytest.mark.quick
 @pytest.mark.parametrize("commit", [True, False])
 def test_transaction_version_2_rejects_delayed_requests(brokers: Brokers, offset: GroupOffset, commit: bool) -> None:
-    """https://jepsen.io/analyses/bufstream-0.1.0 (KAFKA-17754): a delayed EndTxn ended the next transaction (guarantee `transaction-fencing`)."""
+    """https://jepsen.io/analyses/bufstream-0.1.0 (KAFKA-17754): a delayed EndTxn ended the next transaction.
+
+    See the guarantee `transaction-fencing`.
+    """
     partition, producer = offset.partition, Producer(brokers, V2).start()
     producer.send(partition, "first")
     delayed = producer.copy()
@@ -32,7 +35,7 @@ def test_transaction_version_2_rejects_delayed_requests(brokers: Brokers, offset
 
 
 def test_transaction_version_1_cannot_recognize_a_delayed_end_txn(brokers: Brokers, partition: Partition) -> None:
-    """The same report. This is the limit of protocol version 1 that docs/guide/transactions.md describes."""
+    """This is the limit of transaction protocol version 1 that docs/guide/transactions.md describes."""
     producer = Producer(brokers, V1).start()
     producer.send(partition, "first")
     delayed = producer.copy()

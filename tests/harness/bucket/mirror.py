@@ -33,7 +33,7 @@ class Mirror:
         return status
 
     def wait(self) -> Self:
-        """Waits for a cut that has all that precedes the call."""
+        """Waits for a consistent cut that contains everything written before this call."""
         self.run("status", "--wait=100s")
         return self
 

@@ -26,7 +26,7 @@ BACKUP = {"ottla.backup.interval.ms": str(INTERVAL_MS)}
 
 
 def on(*kinds: str) -> pytest.MarkDecorator:
-    """Runs a test once on each of these stores."""
+    """Runs a test once on each of these kinds of object store."""
     return pytest.mark.parametrize("store", kinds, indirect=True)
 
 
@@ -94,7 +94,7 @@ class Rig:
         return cluster
 
     def restoring(self, mode: str = "takeover", point: Point | None = None) -> dict[str, str]:
-        """Returns the server properties that restore a point, by default the newest."""
+        """Returns the server properties that restore from a restore point, by default the newest."""
         time = {"ottla.restore.time": str(point.time_ms)} if point else {}
         return BACKUP | {"ottla.restore.url": self.store.url, "ottla.restore.mode": mode, HOLD: "false"} | time
 
@@ -106,13 +106,16 @@ class Rig:
         return cluster.log(1)
 
     def points(self) -> list[Point]:
-        """Returns the complete points, oldest first."""
+        """Returns the complete restore points, oldest first."""
         names = (name for name in self.store.names("points/") if name.endswith("-complete"))
         fields = ((name, *name.removeprefix("points/").split("-")) for name in names)
         return [Point(name, int(number) >> 44, int(time)) for name, number, time, _ in fields]
 
     def next_point(self, count: int = 2) -> Point:
-        """Waits for `count` more complete points and returns the newest. The second has all that precedes the call."""
+        """Waits for `count` more complete restore points and returns the newest.
+
+        The second new restore point contains everything written before this call.
+        """
         known, new = set(self.points()), set()
         until(f"{count} more restore points", lambda: new.update(set(self.points()) - known) or len(new) >= count)
         return max(new)
@@ -128,7 +131,7 @@ class Rig:
 
 
 def accept_disks(rig: Rig, site: Site) -> None:
-    """Deletes the heartbeat of other disks that the cluster complains of, and waits for its health."""
+    """Deletes from the bucket the heartbeat object that the health report names, and waits for a healthy cluster."""
     name = until("the complaint", lambda: re.search(r"heartbeats/[\w.-]+", site.health()))[0]
     rig.store.delete(name)
     site.cli.run("cluster health --wait 1m")

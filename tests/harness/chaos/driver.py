@@ -26,7 +26,9 @@ __all__ = ["Driver", "kinds"]
 
 
 class Driver:
-    """Each public method but `run` and `abort` is one call. The history gets the times of the faults, for `lag-remains`."""
+    """Each public method but `run` and `abort` is one call. The history gets the times of the faults, for
+    `lag-remains`.
+    """
 
     def __init__(self, rig: Rig, history: History, seed: int) -> None:
         self._rig, self._cluster, self._history, self._random = rig, rig.cluster, history, Random(seed)

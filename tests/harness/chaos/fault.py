@@ -76,8 +76,9 @@ def fault(
 ) -> Callable[[Injector], Injector]:
     """Registers a function that injects a fault, probes it, waits and then removes it.
 
-    A round has at most one fault that `loses_data` (guarantee `leader-completeness`). `ottla chaos` checks that the cluster takes writes during a
-    fault that `expects_writes` (guarantee `majority-stays-writable`), which must last until `Injection.ended`.
+    A round has at most one fault that `loses_data` (guarantee `leader-completeness`). `ottla chaos` checks that the
+    cluster takes writes during a fault that `expects_writes` (guarantee `majority-stays-writable`), which must last
+    until `Injection.ended`.
     """
 
     def register(inject: Injector) -> Injector:

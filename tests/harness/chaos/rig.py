@@ -84,7 +84,7 @@ class Rig:
         for disk in disks:
             disk.restore_power()
         for node in nodes:
-            # The kernel's boot id has not changed. Delete the stored one so that the node assumes a reboot (guarantee `leader-completeness`).
+            # The kernel's boot id has not changed. Delete the stored boot id so that the node assumes a reboot.
             (self.disks[node].log.path / "ottla-boot").unlink(missing_ok=True)
 
 

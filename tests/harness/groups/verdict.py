@@ -1,8 +1,8 @@
 """Checks a group's events: every record is delivered, and each partition has at most one owner at a time.
 
-A new owner must resume at the last committed offset. It may reread uncommitted records, but must not reread
-committed ones (guarantee `committed-offsets-survive`) or skip any. A commit is recorded only after it succeeded, so a commit recorded before the new
-owner's first record really preceded it.
+A new owner must resume at the last committed offset. It may reread uncommitted records, but must not reread committed
+ones (guarantee `committed-offsets-survive`) or skip any. A commit is recorded only after it succeeded, so a commit
+recorded before the new owner's first record really preceded it.
 """
 
 from collections import defaultdict
@@ -101,7 +101,8 @@ def _release(partition: _Partition, at: float) -> None:
 def _assigned(found: GroupReport, partition: _Partition, member: Member, event: Event) -> None:
     if partition.owner is not None and partition.owner is not member:
         found.violations.append(
-            f"partition {event.partition} is {member.name}'s and still {partition.owner.name}'s (guarantee one-owner-per-partition)"
+            f"partition {event.partition} is {member.name}'s and still {partition.owner.name}'s "
+            "(guarantee one-owner-per-partition)"
         )
     if partition.released_at is not None:
         found.unowned_s.append(event.at - partition.released_at)
@@ -114,7 +115,10 @@ def _record(found: GroupReport, partition: _Partition, member: Member, event: Ev
         owner = partition.owner.name if partition.owner else "nobody"
         found.violations.append(f"{member.name} got {place}, which was {owner}'s")
     if partition.fresh and event.offset < partition.stored:
-        found.violations.append(f"{member.name} began at {place}, but {partition.stored} was committed (guarantee committed-offsets-survive)")
+        found.violations.append(
+            f"{member.name} began at {place}, but {partition.stored} was committed "
+            "(guarantee committed-offsets-survive)"
+        )
     if partition.fresh and event.offset > partition.reached:
         found.violations.append(f"{member.name} began at {place}, only {partition.reached} was reached")
     if not partition.fresh and event.offset != partition.position:

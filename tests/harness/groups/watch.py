@@ -1,4 +1,7 @@
-"""Polls a group's committed offsets as a non-member and checks that they never decrease (guarantee `committed-offsets-survive`)."""
+"""Polls a group's committed offsets as a non-member and checks that they never decrease.
+
+See the guarantee `committed-offsets-survive`.
+"""
 
 import os
 from pathlib import Path
@@ -48,6 +51,7 @@ class CommitWatch(Threads):
             before, now = self.offsets.get(partition, _NONE), _NONE if offset is None else offset
             if now < before:
                 self.violations.append(
-                    f"{self._group}: partition {partition} was committed at {before}, then at {now} (guarantee committed-offsets-survive)"
+                    f"{self._group}: partition {partition} was committed at {before}, then at {now} "
+                    "(guarantee committed-offsets-survive)"
                 )
             self.offsets[partition] = now

@@ -1,4 +1,7 @@
-"""Everything that one principal, and strangers at its address, can do to take a node's shared resources (guarantee `tenant-fairness`)."""
+"""Everything that a principal, and unauthenticated clients at its address, can do to exhaust a node's resources.
+
+See the guarantee `tenant-fairness`.
+"""
 
 import base64
 import json
@@ -71,7 +74,7 @@ def _hold(target: Target, data: bytes, connections: int, logs_in: bool = True, s
 
 
 def unread_responses(target: Target) -> Steps:
-    """Parks small requests with a large decoded form behind responses that it does not read."""
+    """Queues small requests with a large decoded form behind responses that the attacker never reads."""
     unread = encode("FindCoordinator", 4, dict(CoordinatorKeys=[""] * 5000))
     parked = encode("OffsetFetch", 1, dict(GroupId="g" * 2000, Topics=[dict(Name="t", PartitionIndexes=[0] * 500)]))
     return _hold(target, unread * 9 + parked * 12, 40)

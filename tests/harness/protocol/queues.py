@@ -23,7 +23,7 @@ SETTINGS = brokers.SETTINGS | {
 }
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 DEAD_LETTERS, COPY_RECORD = "errors.deadletterqueue.topic.name", "errors.deadletterqueue.copy.record.enable"
-#: The config of a dead-letter topic.
+#: The config with which a topic agrees to serve as a dead-letter topic.
 CONSENT = {"errors.deadletterqueue.group.enable": "true"}
 _GROUP_RESOURCE = 32
 _COORDINATOR_ERRORS = {14, 15, 16}

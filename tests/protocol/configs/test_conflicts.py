@@ -1,4 +1,7 @@
-"""Every broker describes the value that is enforced, whichever node's file sets it, and whenever (guarantee `described-config-is-enforced`)."""
+"""Every broker describes the value that is enforced, whichever node's file sets it, and whenever.
+
+See the guarantee `described-config-is-enforced`.
+"""
 
 from collections.abc import Iterable, Mapping
 
@@ -15,7 +18,7 @@ pytestmark = pytest.mark.full
 
 LIMIT_S = 30
 MIN_ISR, UNCLEAN = "min.insync.replicas", "unclean.leader.election.enable"
-#: The topic key, a risky and a safer value of each broker key.
+#: For each broker key: the matching topic key, a risky value and a safer value.
 DEFAULTS = {
     "log.cleanup.policy": ("cleanup.policy", "compact,delete", "delete"),
     "log.cleaner.delete.retention.ms": ("delete.retention.ms", "1000", "2000"),

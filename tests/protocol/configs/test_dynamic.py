@@ -1,4 +1,4 @@
-"""Every dynamic broker key is accepted at Kafka's scopes and described, and the coordinators follow their limit."""
+"""Every dynamic broker key is accepted at Kafka's scopes and described, and coordinators apply changed limits."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -25,13 +25,13 @@ from protocol.configs.bench import rows
 
 _ONE, _ALL, _LISTENER = (BROKER, "1"), (BROKER, ""), "listener.name.plaintext."
 _INVALID_CONFIG, _INVALID_REQUEST = 40, 42
-#: Kafka changes these only with a listener's prefix.
+#: Kafka changes these keys only with a listener's prefix.
 _STORES = ("ssl.key.", "ssl.keystore.", "ssl.truststore.")
-#: Kafka accepts a listener's value of these also as a cluster-wide default.
+#: Kafka accepts a listener's value of these keys also as a cluster-wide default.
 _LISTENER_LIMITS = ("max.connections", "max.connection.creation.rate", "num.network.threads")
-#: A change of these needs a restart, so only their current value is accepted.
+#: A change of these keys needs a restart, so only their current value is accepted.
 _STATIC = ("listeners", "listener.security.protocol.map")
-#: The controllers read these, so they cannot differ between brokers.
+#: The controllers read these keys, so their values cannot differ between brokers.
 _ONLY_FOR_ALL = {"min.insync.replicas": _INVALID_CONFIG, "ottla.partitions.max": _INVALID_REQUEST}
 _SAMPLES = {"long": "600000", "int": "1"}
 

@@ -109,7 +109,7 @@ def topics(e: Episode) -> None:
         )
 
     def produce() -> None:
-        """Rarely to an unknown topic, for which Ottla first waits."""
+        """Produces a batch, but rarely to an unknown topic, because Ottla first waits for such a topic to appear."""
         existing = sorted(row["Name"] for row in e.ask(0, "Metadata", 1, Topics=None)["Topics"])
         if chosen := names if e.random() < 0.02 else existing:
             e.produce(e.choice(chosen), e.one(0, 0, 0, 1), 3)

@@ -10,12 +10,12 @@ from typing import Any, NamedTuple
 from harness.codec import Message
 
 PAGE = Path(__file__).parents[3] / "docs/reference/compatibility.md"
-#: Each system chooses these itself, but must always use its own for the same thing.
+#: Each system chooses these ids itself, but must always use the same id for the same thing.
 _IDS = {
     "TopicId": "topic", "MemberId": "member", "Leader": "member", "ProducerId": "producer", "ClusterId": "cluster",
     "ReplicaDirectoryId": "directory", "LogDir": "path",
 }
-#: Only their signs are compared: they are ports, times and sizes, or count each system's internal steps.
+#: Only the signs of these fields are compared: they are ports, times, sizes, or counts of internal steps.
 _MEASURES = {
     "Port", "TransactionStartTimeMs", "TotalBytes", "UsableBytes", "FinalizedFeaturesEpoch", "LastTimestamp",
     "MemberEpoch", "GroupEpoch", "AssignmentEpoch", "LastFetchTimestamp", "LastCaughtUpTimestamp", "LogEndOffset",
@@ -80,7 +80,7 @@ class Difference:
         return f"{self.api} v{self.version} {self.field}: Ottla {self.ottla!r:.300}, Kafka {self.kafka!r:.300}"
 
     def row(self) -> int | None:
-        """Returns the position of the first row that allows this difference."""
+        """Returns the position of the first row of the compatibility page that allows this difference."""
         values = self.api, self.field, self.ottla, self.kafka
         for at, (*patterns, when) in enumerate(allowed()):
             matches = all(re.fullmatch(it, str(value), re.DOTALL) for it, value in zip(patterns, values, strict=True))
@@ -109,7 +109,7 @@ class Comparison:
         """Returns Ottla's response with a `Pair` for each id and measure, and the paths and values that differ."""
         found: list[tuple[str, Any, Any]] = []
         merged = self._merge("", ottla, kafka, found)
-        # Other fields follow from the error code.
+        # If the error codes differ, report only those: the other fields follow from the error code.
         return merged, [it for it in found if it[0].endswith("ErrorCode")] or found
 
     def _merge(self, path: str, ottla: Any, kafka: Any, found: list) -> Any:

@@ -1,4 +1,4 @@
-"""One sequence of requests to both systems, with names of its own."""
+"""One sequence of requests to both Ottla and Kafka, with its own topic and group names."""
 
 import random
 import re
@@ -16,7 +16,7 @@ from harness.waiting import until
 from protocol.differential.compare import Comparison, Difference, Pair
 
 TIMESTAMP = 1_760_000_000_000
-#: Clients retry after these: the coordinator is loading, or is still ending a transaction.
+#: Clients retry after these error codes: the coordinator is loading, or is still ending a transaction.
 _RETRIED = {14, 15, 51}
 _READS = ("Describe", "List", "Metadata", "OffsetFetch", "OffsetFor", "Find", "ApiVersions", "Fetch")
 _METADATA_WRITES = ("Topics", "Configs", "Acls", "Quotas", "Credentials", "CreatePartitions", "StreamsGroupHeartbeat")
@@ -50,7 +50,7 @@ class Systems:
         self.clients = self.connect()
 
     def await_metadata(self) -> None:
-        """Waits until Kafka's broker has acted on all changes, which it has once it shows the next one."""
+        """Waits until Kafka's broker has applied all metadata changes, by making one more and waiting to see it."""
         kafka, value = self.clients[1], float(time.monotonic_ns() // 1000 % 10**9 + 10**9)
         entity = dict(EntityType="client-id", MatchType=0, Match="barrier")
         for step in (0, 1):

@@ -1,4 +1,7 @@
-"""Tests invalid record batches, decompression bombs and invalid producer sequences (guarantees `malformed-input-rejected`, `bounded-resources`)."""
+"""Tests invalid record batches, decompression bombs and invalid producer sequences.
+
+See the guarantees `malformed-input-rejected` and `bounded-resources`.
+"""
 
 import time
 import zlib
@@ -19,7 +22,7 @@ _BOMB_LIMIT_MIB = 700
 
 
 def test_each_kind_of_invalid_batch_gets_its_error_code_and_appends_nothing(world: World) -> None:
-    """Each kind of invalid batch gets its error code and appends nothing. A valid batch then succeeds (guarantee `malformed-input-rejected`)."""
+    """Each kind of invalid batch gets its error code and appends nothing. A valid batch then succeeds."""
     leader = world.leader(0)
     good = valid_batch()
     cut = good.encode()[:-3]
@@ -57,7 +60,7 @@ def test_each_kind_of_invalid_batch_gets_its_error_code_and_appends_nothing(worl
 
 @pytest.mark.full
 def test_decompression_bombs_are_rejected_with_bounded_memory(world: World) -> None:
-    """Batches that exceed the decompression limit are rejected with bounded memory use (guarantee `bounded-resources`)."""
+    """Batches that exceed the decompression limit are rejected with bounded memory use."""
     topic = "opened"
     world.create_topic(topic, 1)
     leader = world.leader(0, topic)
@@ -85,7 +88,7 @@ def test_decompression_bombs_are_rejected_with_bounded_memory(world: World) -> N
 
 
 def test_invalid_sequences_and_epochs_are_rejected(world: World) -> None:
-    """Sequence gaps and stale producer epochs get their error codes and append nothing (guarantee `bounded-resources`)."""
+    """Sequence gaps and stale producer epochs get their error codes and append nothing."""
     leader = world.leader(1)
 
     def attempt(producer: int, epoch: int, sequence: int) -> int:
@@ -117,7 +120,10 @@ def test_invalid_sequences_and_epochs_are_rejected(world: World) -> None:
 
 
 def test_later_batches_cannot_overtake_a_rejected_first_batch(world: World) -> None:
-    """If a producer's first batch is too large, the next gets a retriable error until the first is resent (guarantee `idempotent-writes`)."""
+    """If a producer's first batch is too large, the next gets a retriable error until the first is resent.
+
+    See the guarantee `idempotent-writes`.
+    """
     topic = "small-batches"
     topics.create(world.cluster.bootstrap, topic, 1, {"max.message.bytes": "150"})
     leader = world.leader(0, topic)

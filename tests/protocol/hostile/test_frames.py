@@ -1,4 +1,7 @@
-"""Tests invalid frames and versions, floods, slow clients and boundary values (guarantees `malformed-input-rejected`, `bounded-resources`)."""
+"""Tests invalid frames and versions, floods, slow clients and boundary values.
+
+See the guarantees `malformed-input-rejected` and `bounded-resources`.
+"""
 
 import socket
 import struct
@@ -31,7 +34,7 @@ def closes(address: tuple[str, int], sent: bytes, limit_s: float = 3.0) -> bool:
 
 
 def test_an_invalid_frame_length_closes_the_connection(world: World) -> None:
-    """A frame length that is negative, too large or shorter than a header closes the connection (guarantee `malformed-input-rejected`)."""
+    """A frame length that is negative, too large or shorter than a header closes the connection."""
     for length in (-1, -(2**31), (100 << 20) + 1, 2**31 - 1):
         expect(closes(world.cluster.address(1), struct.pack(">i", length)), f"a length of {length} does not close")
     for length in (0, 1, 7):
@@ -40,7 +43,7 @@ def test_an_invalid_frame_length_closes_the_connection(world: World) -> None:
 
 
 def test_an_unsupported_api_or_version_closes_the_connection(world: World) -> None:
-    """An unsupported API or version closes the connection, except that ApiVersions responds in v0 (guarantee `malformed-input-rejected`)."""
+    """An unsupported API or version closes the connection, except that ApiVersions responds in v0."""
     for api, version in ((1000, 0), (-1, 0), (4, 0), (3, 99), (3, -1), (0, 2)):
         expect(not raw.exchange(world.cluster.address(1), api, version, b""), f"API {api} v{version} got a response")
     response = raw.exchange(world.cluster.address(1), 18, 99, b"\0\2x\2x\0")
@@ -48,7 +51,7 @@ def test_an_unsupported_api_or_version_closes_the_connection(world: World) -> No
 
 
 def test_extreme_field_values_get_a_response_with_an_error_code(world: World) -> None:
-    """Extreme offsets, timeouts, partition indexes and counts get a response with a suitable error code (guarantee `malformed-input-rejected`)."""
+    """Extreme offsets, timeouts, partition indexes and counts get a response with a suitable error code."""
     leader, edges, batch = world.leader(0), (-(2**63), -1, _LARGEST - 1, _LARGEST), valid_batch().encode()
     for offset in edges:
         response = raw.call(leader, "Fetch", 4, **requests.fetch(world.topic, offset=offset, MinBytes=1))
@@ -85,7 +88,7 @@ def _call(world: World, api: str, version: int, **fields: Any) -> Message | None
 
 
 def test_a_request_for_100000_unknown_partitions_gets_an_error_for_each(world: World) -> None:
-    """A request for 100,000 unknown partitions gets a response with an error for each (guarantee `malformed-input-rejected`)."""
+    """A request for 100,000 unknown partitions gets a response with an error for each."""
     indexes = range(1000, 101_000)
     wanted = [dict(Name=world.topic, Partitions=[dict(PartitionIndex=index, Timestamp=-1) for index in indexes])]
     produce = requests.produce_batches(world.topic, dict.fromkeys(indexes))
@@ -98,7 +101,7 @@ def test_a_request_for_100000_unknown_partitions_gets_an_error_for_each(world: W
 @pytest.mark.full
 @pytest.mark.alone
 def test_slow_senders_do_not_block_other_requests(world: World) -> None:
-    """Unfinished 99 MiB frames on many connections do not block other clients' requests (guarantee `bounded-resources`)."""
+    """Unfinished 99 MiB frames on many connections do not block other clients' requests."""
     with ExitStack() as stack:
         address = world.leader(0)
         for _ in range(12):
@@ -124,7 +127,7 @@ def test_slow_senders_do_not_block_other_requests(world: World) -> None:
 @pytest.mark.full
 @pytest.mark.alone
 def test_a_connection_flood_does_not_affect_existing_connections(world: World) -> None:
-    """Excess connections are closed or delayed, while existing connections and /healthz keep working (guarantee `bounded-resources`)."""
+    """Excess connections are closed or delayed, while existing connections and /healthz keep working."""
     node = world.cluster.nodes[1]
     with ExitStack() as stack, Client(world.leader(0), limit_s=5) as good:
         flood = []
@@ -174,7 +177,7 @@ def _is_closed(connection: socket.socket) -> bool:
 
 
 def test_invalid_topic_names_create_no_files(world: World) -> None:
-    """CreateTopics, Metadata and Produce reject invalid topic names without creating files (guarantee `malformed-input-rejected`)."""
+    """CreateTopics, Metadata and Produce reject invalid topic names without creating files."""
     names = [
         b"../evil", b"..", b".", b"a/b", b"/etc/evil", b"a\0b", b"a\nb", b"evil\\b", b"", b"e" * 250,
         "topic-\u00e9".encode(), b"\xff\xfe", b"a b", b"\x1b[31mred",
@@ -198,7 +201,7 @@ def _files(world: World) -> set[str]:
 
 
 def test_client_supplied_names_cannot_inject_lines_into_the_log(world: World) -> None:
-    """Client-supplied names cannot inject lines or escape sequences into the log, or flood it (guarantee `malformed-input-rejected`)."""
+    """Client-supplied names cannot inject lines or escape sequences into the log, or flood it."""
     marker = "INJECTED"
     evil = f"x\n2026-01-01T00:00:00Z ERROR {marker}\r\x1b[31m\0" + "y" * 20_000
     with Client(world.cluster.address(1), evil) as client:

@@ -1,4 +1,7 @@
-"""One tenant cannot fill the coordinators or the producer state, and large state can be listed (guarantee `tenant-fairness`)."""
+"""One tenant cannot fill the coordinators or the producer state, and large state can be listed.
+
+See the guarantee `tenant-fairness`.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -88,7 +91,7 @@ def test_a_tenants_limit_on_coordinator_state_still_holds_after_a_restart(start_
     cluster, greedy = _start(start_cluster, 1, {"ottla.state.bytes.max": str(2 << 20)})
     names = [f"{number:032000}" for number in range(64)]
     for kind in ("groups", "ids"):
-        # One at a time, or a name whose coordinator is still loading would lose its place.
+        # One request at a time, or a name whose coordinator is still loading would lose its place in the quota.
         assert {greedy.create(kind, [name])[0] for name in names} == {Code.NONE, Code.POLICY_VIOLATION}
         assert greedy.create(kind, names[:1]) == [Code.NONE]
     greedy.close()

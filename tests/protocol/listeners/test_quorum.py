@@ -13,7 +13,7 @@ from protocol.listeners.server import Server, Start
 
 
 class Settings:
-    """Settings for nodes 1 to 4 on free loopback ports."""
+    """A controller without a quorum leader may have outdated users and ACLs."""
 
     def __init__(self) -> None:
         self._first = free_block(10)

@@ -1,4 +1,7 @@
-"""What one principal or stranger holds of a node does not stop another principal (guarantee `tenant-fairness`)."""
+"""A principal or unauthenticated client that exhausts its share of a node does not block other principals.
+
+See the guarantee `tenant-fairness`.
+"""
 
 import time
 from collections.abc import Callable, Iterator

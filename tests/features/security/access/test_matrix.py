@@ -1,4 +1,7 @@
-"""Sends every version of every served API with and without each permission that it needs (guarantee `access-control`)."""
+"""Sends every version of every served API with and without each permission that it needs.
+
+See the guarantee `access-control`.
+"""
 
 
 import pytest

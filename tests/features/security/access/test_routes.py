@@ -1,7 +1,8 @@
 """Calls every route on every kind of listener as callers without rights. The rules are in docs/SECURITY.md.
 
 Routes are discovered from the node and the sources, so a new route fails until it has a row. The requests aim at the
-cluster or at bob's resources. Under the fallback, bob's ACLs close his resources, and the cluster is open.
+cluster or at bob's resources. With allow.everyone.if.no.acl.found, bob's ACLs protect his resources, and the cluster
+resource is open to all.
 """
 
 import re
@@ -25,14 +26,16 @@ from harness.requests import CLUSTER, DENIED, Op, acl
 from harness.waiting import until
 
 ROOT, SUBJECT, DELETED, SECRET = Path(__file__).parents[4], f"{TOPIC}-value", "matrix-deleted", "matrix_content"
-#: The callers. NOBODY does not log in, TENANT owns a prefix, and FALLBACK has no ACLs on a node with the fallback.
+#: The callers. NOBODY does not log in, TENANT owns a prefix, and FALLBACK has no ACLs on a node with
+#: allow.everyone.if.no.acl.found.
 CALLERS = NOBODY, TENANT, FALLBACK = "", "alice", "no_acl"
 each_caller = pytest.mark.parametrize("user", CALLERS, ids=["anonymous", "tenant", "fallback"], scope="module")
 OWNERS = [acl(u, Op.ALL, kind, name, True) for u, name in (("bob", "matrix-"), (TENANT, "own-")) for kind in (T, G, X)]
 
 BEFORE_LOGIN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
 BY_DELETED_ID = ("CheckDeletedTopic", "UndeleteTopic", "PurgeTopic")
-#: A permission on the cluster, which the fallback grants, replaces the one on the topic or group.
+#: For these APIs, a permission on the cluster, which allow.everyone.if.no.acl.found grants, replaces the permission on
+#: the topic or group.
 OR_CLUSTER = {"CreateTopics", "DeleteTopics", *BY_DELETED_ID}
 _TLS = requests.set_config(4, "1", "listener.name.users.ssl.truststore.location", "/none") | dict(ValidateOnly=True)
 NEVER_BY_FALLBACK = [
@@ -180,7 +183,7 @@ class Node(AuthorizedNode):
 
 @pytest.fixture(scope="module")
 def node(request: pytest.FixtureRequest, binary: Path, user: str) -> Iterator[Node]:
-    """A node for one caller. Without the fallback, nothing of bob's may change."""
+    """A node for one caller. Without allow.everyone.if.no.acl.found, none of bob's resources may change."""
     with running(Node(binary, fallback=user == FALLBACK), request.session) as node:
         node.populate()
         before = node.state()

@@ -97,7 +97,7 @@ def clock(act: Injection) -> None:
 
 @fault("derived-files", Resource.PROCESS, Resource.DISK, seconds=(0, 2))
 def derived_files(act: Injection) -> None:
-    """a stopped node's indexes, checkpoints and producer snapshots are deleted, truncated or corrupted (guarantee `crash-recovery`)"""
+    """a stopped node's indexes, checkpoints and producer snapshots are deleted, truncated or corrupted"""
     # A new cluster has no index or checkpoint files yet.
     act.until(lambda: len(_derived(act)) > 1, 30)
     act.rig.cluster.kill(act.node)

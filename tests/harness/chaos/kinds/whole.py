@@ -51,7 +51,7 @@ def restore(act: Injection) -> None:
         cluster.wait_ready(node)
     detected = act.until(lambda: http.metric(act.rig.http(stale), _STALE) == 1, 30)
     act.seen(detected, f"node {stale} reports a stale directory")
-    # These have lost their only complete replica, so they rightly wait for an operator.
+    # These topics have lost their only complete replica, so they rightly wait for an unclean election.
     for name in unreplicated:
         cluster.cli.attempt("topic elect-leaders --unclean", name)
 

@@ -45,7 +45,8 @@ def test_broker_configs_are_described(world: World) -> None:
 
 def test_dynamic_broker_configs_are_altered(world: World) -> None:
     one, everyone = ("--entity-name", "1"), ("--entity-default",)
-    # One broker cannot shorten the retention: the longest of all brokers applies (guarantee `described-config-is-enforced`).
+    # One broker cannot shorten the retention: the longest of all brokers applies (guarantee
+    # `described-config-is-enforced`).
     for whom, value in ((one, "864000123"), (everyone, "86400123")):
         entity = ("--entity-type", "brokers", *whom)
         tool(world, "configs", *entity, "--alter", "--add-config", f"log.retention.ms={value}")
