@@ -97,7 +97,7 @@ def test_running_brokers_follow_a_quorum_recovered_from_an_up_to_date_controller
     assert tagged.read(cluster, "orders") == written
 
 
-def test_voters_change_online_and_brokers_follow(start_cluster: Start) -> None:
+def test_controller_voters_change_online_and_brokers_follow_the_new_quorum(start_cluster: Start) -> None:
     cluster = start_cluster(brokers=1, controllers=3)
     address = {node: f"{node}@127.0.0.1:{cluster.nodes[node].controller_port}" for node in (101, 102, 103)}
     cluster.restart_with(1, {"controller.quorum.voters": address[101]})

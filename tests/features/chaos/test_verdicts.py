@@ -191,7 +191,7 @@ def test_a_chaos_run_has_no_verdict_if_its_checks_match_nothing_or_cannot_run(ru
     (["--faults=poison"], "needs --feed"),
     ([f"--feed=orders={os.devnull}"], "no records"),
 ])
-def test_a_wrong_option_is_refused(run: Run, options: list[str], message: str) -> None:
+def test_ottla_chaos_refuses_a_wrong_option(run: Run, options: list[str], message: str) -> None:
     assert message in run(_NO_VERDICT, None, [*options, "--binary=/missing"], "true")
 
 
@@ -225,7 +225,7 @@ def test_chaos_serve_requires_its_token_and_exits_when_stdin_closes(binary: Path
 
 
 @pytest.mark.kafka_home
-def test_the_java_example_passes(binary: Path, workspace: Path) -> None:
+def test_the_java_example_of_a_chaos_test_passes(binary: Path, workspace: Path) -> None:
     command = [*java.command(_EXAMPLES / "Failover.java"), binary]
     subprocess.run(command, cwd=workspace, check=True)
 

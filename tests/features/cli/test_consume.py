@@ -113,7 +113,7 @@ def test_a_group_resumes_from_its_committed_offsets(cli: Cli) -> None:
     equal(cli.run("consume", topic, *both, "--until-end").out, "", "nothing is left")
 
 
-def test_members_share_the_partitions(cli: Cli) -> None:
+def test_consume_commands_in_one_group_share_the_partitions(cli: Cli) -> None:
     topic, group = cli.topic("share", 4), unique("share")
     members = [cli.start("consume", topic, "--group", group, "--from-beginning") for _ in range(2)]
     try:

@@ -29,7 +29,7 @@ def _items(cli: Cli, *arguments: object, code: int = 0) -> list[dict]:
     return [json.loads(line) for line in out.splitlines()]
 
 
-def test_every_record_is_found_in_the_files(cli: Cli, cluster: LocalCluster) -> None:
+def test_a_dump_of_the_segment_files_shows_every_record(cli: Cli, cluster: LocalCluster) -> None:
     topic = cli.topic("dump", 1, segment_bytes=1048576, index_interval_bytes=10000)
     padding = ("-H", f"padding={'x' * 1500}")
     lines = cli.fill(topic, 1000, *padding)

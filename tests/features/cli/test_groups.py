@@ -54,7 +54,7 @@ def test_total_lag_is_shown_as_unknown_if_a_partition_has_no_committed_offset(cl
     contains(cli.run("group describe", group).out, expected, "the table")
 
 
-def test_members_are_shown_and_removed(cli: Cli) -> None:
+def test_the_cli_shows_and_removes_group_members(cli: Cli) -> None:
     topic, group = cli.topic("member"), unique("member")
     running = cli.start("consume", topic, "--group", group)
     try:

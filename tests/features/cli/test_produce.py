@@ -33,7 +33,7 @@ def test_lines_of_standard_input_and_of_files_become_records(cli: Cli) -> None:
     equal(cli.lines(topic), ["a", "", "last without an end", "b", "c", "d"], "the topic")
 
 
-def test_keys_headers_and_partitions_are_set(cli: Cli) -> None:
+def test_the_produce_command_sets_keys_headers_and_partitions(cli: Cli) -> None:
     topic = cli.topic("keys")
     cli.run("produce", topic, "-K", ":", "-H", "source=test", "--null", "NULL", stdin="k1:v:1\nk2:NULL\n")
     cli.run("produce", topic, "--key", "fixed", "--partition", 2, stdin="v3\n")
@@ -80,7 +80,7 @@ def test_binary_records_survive_base64_and_json(cli: Cli) -> None:
     equal(content(copied)[1]["timestamp"], 1_600_000_000_123, "timestamp")
 
 
-def test_a_malformed_line_stops_the_command(cli: Cli) -> None:
+def test_a_malformed_input_line_stops_the_produce_command(cli: Cli) -> None:
     topic = cli.topic("broken", 1)
     done = cli.run("produce", topic, "-i", "json", stdin='{"value":"a"}\n{"vlaue":"b"}\n{"value":"c"}\n', code=1)
     contains(done.err, ["line 2 of standard input", "vlaue"], "the message")

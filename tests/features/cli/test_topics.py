@@ -112,7 +112,7 @@ def test_offsets_are_listed_for_the_log_ends_and_by_timestamp(cli: Cli) -> None:
     cli.run("topic offsets", f"{topic}:5", code=3)
 
 
-def test_the_oldest_records_are_deleted(cli: Cli) -> None:
+def test_topic_delete_records_deletes_the_records_before_an_offset(cli: Cli) -> None:
     topic = cli.topic("trim", 2)
     cli.fill(topic, 20, "--partition", 0)
     deleted = cli.run("topic delete-records -y", f"{topic}:0", "--before-offset", 12)

@@ -48,7 +48,7 @@ def test_produce_commits_all_lines_or_none(cli: Cli) -> None:
     assert committed_lines(cli, topic) == sorted(lines)
 
 
-def test_an_interrupt_aborts_the_transaction(cli: Cli) -> None:
+def test_sigint_aborts_the_transaction_of_the_produce_command(cli: Cli) -> None:
     topic = cli.topic("interrupted")
     with open_transaction(cli, topic, unique("import")) as producer:
         producer.send_signal(signal.SIGINT)

@@ -25,7 +25,7 @@ COMMANDS = (
 )
 
 
-def test_help_is_fast(cli: Cli) -> None:
+def test_the_cli_prints_its_help_quickly(cli: Cli) -> None:
     wall, cpu = [], []
     for _ in range(10):
         began, before = time.monotonic(), resource.getrusage(resource.RUSAGE_CHILDREN)
@@ -76,7 +76,7 @@ def test_connecting_to_a_secured_listener_needs_matching_client_settings(cli: Cl
     contains(done.err, ["TLS", "SASL", "PLAINTEXT"], str(done))
 
 
-def test_unreachable_brokers_are_reported_quickly(cli: Cli) -> None:
+def test_the_cli_reports_unreachable_brokers_quickly(cli: Cli) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{closed.getsockname()[1]}"
@@ -87,7 +87,7 @@ def test_unreachable_brokers_are_reported_quickly(cli: Cli) -> None:
     equal(time.monotonic() - began < 15, True, "soon")
 
 
-def test_an_unresponsive_server_is_reported(cli: Cli) -> None:
+def test_the_cli_reports_an_unresponsive_server(cli: Cli) -> None:
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         silent.listen()

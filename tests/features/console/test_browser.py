@@ -28,7 +28,9 @@ def test_a_topic_is_created_configured_and_deleted(browser: Browser, site: Site)
     assert site.get("topics/clicks").status == 404
 
 
-def test_a_group_is_reset_and_deleted(browser: Browser, site: Site, shared_cluster: OttlaProcesses) -> None:
+def test_the_console_resets_a_groups_offsets_and_deletes_the_group(
+    browser: Browser, site: Site, shared_cluster: OttlaProcesses
+) -> None:
     data.lagging_group(shared_cluster, "billing", "invoices")
     browser.open(site.url + "groups")
     browser.click("billing")
@@ -72,7 +74,7 @@ def test_no_console_page_is_wider_than_a_phone_screen(
         assert browser.evaluate("document.documentElement.scrollWidth") <= 375, path
 
 
-def test_a_failover_appears_without_a_reload(browser: Browser, cluster: OttlaProcesses) -> None:
+def test_the_console_shows_a_failover_without_a_page_reload(browser: Browser, cluster: OttlaProcesses) -> None:
     topics.create(cluster.bootstrap, "orders", partitions=6)
     browser.open(Site(cluster.nodes[1].http).url)
     browser.find('[data-broker="2"] .leader')

@@ -56,7 +56,7 @@ def test_a_message_search_starts_at_the_requested_position(
     assert search(site, numbers, **query) == expected
 
 
-def test_invalid_searches_are_rejected(site: Site, numbers: str) -> None:
+def test_a_message_search_with_invalid_parameters_is_rejected(site: Site, numbers: str) -> None:
     for query in ({"from": "yesterday"}, {"order": "random"}, {"offset": "x"}, {"cursor": "0:1"}):
         assert site.get(f"topics/{numbers}/messages", **query).status == 400, query
     assert site.get(f"topics/{numbers}/messages", partition=6).status == 404
@@ -65,7 +65,7 @@ def test_invalid_searches_are_rejected(site: Site, numbers: str) -> None:
 
 
 @pytest.mark.quick
-def test_a_misspelled_filter_is_an_error(site: Site, numbers: str) -> None:
+def test_a_message_search_with_a_misspelled_parameter_is_rejected(site: Site, numbers: str) -> None:
     for page in ("messages", "download", "resend"):
         rejected = site.get(f"topics/{numbers}/{page}", feild="id=1")
         assert rejected.status == 400 and "`feild`" in rejected.text and "`field`" in rejected.text, page
@@ -85,7 +85,7 @@ def test_message_filters_match_and_keep_64_bit_numbers_exact(shared_cluster: Ott
 
 
 @pytest.mark.quick
-def test_records_and_filters_are_escaped(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_html_in_records_and_search_filters_is_escaped(shared_cluster: OttlaProcesses, site: Site) -> None:
     fill(shared_cluster, "markup", [dict(key=_MARKUP, value=_MARKUP, headers={_MARKUP: _MARKUP})])
     listed = site.get("topics/markup/messages", q=_MARKUP, key=_MARKUP)
     for page in (listed, listed.follow("Edit a copy"), site.get("topics/markup/resend", destination=_MARKUP)):
@@ -189,7 +189,9 @@ def test_a_large_resend_continues_where_it_stopped(shared_cluster: OttlaProcesse
     assert sorted(line["value"] for line in download(site, "loop")) == sorted(2 * _texts(10_003))
 
 
-def test_unavailable_partitions_are_named_and_retried(start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_a_message_search_names_unavailable_partitions_and_can_retry_them(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
     cluster = start_cluster()
     site = Site(cluster.nodes[1].http)
     topics.assign(cluster.bootstrap, "t", [[1], [2]])

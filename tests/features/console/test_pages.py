@@ -215,7 +215,7 @@ def test_an_open_transaction_is_shown_on_the_pages_of_what_it_blocks(
     until("no hint", 30, lambda: not site.get(page.url).texts(".blocking"))
 
 
-def test_an_open_transaction_is_aborted(site: Site, shared_cluster: OttlaProcesses) -> None:
+def test_the_console_aborts_an_open_transaction(site: Site, shared_cluster: OttlaProcesses) -> None:
     topics.create(shared_cluster.bootstrap, "ledger", partitions=1)
     producer = data.open_transaction(shared_cluster, "transfer", "ledger")
     page = site.get("transactions", q="transfer")
@@ -225,7 +225,7 @@ def test_an_open_transaction_is_aborted(site: Site, shared_cluster: OttlaProcess
         producer.commit_transaction(10)
 
 
-def test_schema_versions_are_compared(site: Site, shared_cluster: OttlaProcesses) -> None:
+def test_the_console_shows_the_difference_between_schema_versions(site: Site, shared_cluster: OttlaProcesses) -> None:
     data.register(shared_cluster, "orders-value", "id", "price")
     data.register(shared_cluster, "orders-value", "id", "total")
     page = site.get("registry").follow("orders-value")

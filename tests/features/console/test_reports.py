@@ -125,7 +125,7 @@ def test_each_kind_of_offset_reset_respects_the_log_start_offset(shared_cluster:
         assert data.committed(shared_cluster, "trimmed") == [expected, 0], query
 
 
-def test_editing_one_config_keeps_the_others(shared_cluster: OttlaProcesses, site: Site) -> None:
+def test_editing_one_config_in_the_console_keeps_the_other_configs(shared_cluster: OttlaProcesses, site: Site) -> None:
     """kafbat/kafka-ui#1765 resets a topic's other configs to their defaults."""
     configs = {"cleanup.policy": "compact,delete", "max.message.bytes": "2000", "retention.bytes": str(2**53 + 1)}
     topics.create(shared_cluster.bootstrap, "tuned", 1, configs)

@@ -116,7 +116,7 @@ def test_a_volume_that_is_added_later_does_not_hide_the_data(project: Make) -> N
 
 
 @pytest.mark.parametrize("meta", ["version=1\nnode.id=1\ncluster.id=a\n", "version=0\nbroker.id=1\n"])
-def test_kafkas_data_is_left_untouched(project: Make, tmp_path: Path, meta: str) -> None:
+def test_the_image_leaves_a_mounted_kafka_data_directory_untouched(project: Make, tmp_path: Path, meta: str) -> None:
     data = tmp_path / "host/kafka/data"
     (data / "orders-0").mkdir(parents=True)
     (data / "orders-0/00000000000000000000.log").write_text("records")

@@ -41,7 +41,7 @@ def test_the_registry_routes_unusual_paths_and_returns_the_right_errors(rest: Re
     assert replace(rest, headers={"Origin": "http://example.com"}).error("POST /subjects/x/versions") == 403
 
 
-def test_equal_schemas_share_an_id(rest: Rest, subject: str) -> None:
+def test_the_registry_gives_equal_schemas_the_same_id(rest: Rest, subject: str) -> None:
     number = rest.register(subject, avro({"type": "string"}))
     guid = str(uuid.UUID(bytes=hashlib.md5(b'"string"').digest()))
     expected = {"schema": '"string"', "schemaType": "AVRO", "guid": guid}  # Karapace #411

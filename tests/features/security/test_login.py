@@ -69,13 +69,13 @@ def test_a_wrong_password_and_an_unknown_user_fail_alike(listeners: Listeners, m
             assert not session.is_served()
 
 
-def test_a_user_cannot_act_as_another(listeners: Listeners) -> None:
+def test_a_sasl_login_cannot_act_as_another_user(listeners: Listeners) -> None:
     with listeners.connect("SASL_PLAINTEXT") as session:
         assert session.handshake("PLAIN") == 0
         assert session.authenticate(f"bob\0alice\0{PASSWORD}") == AUTHENTICATION_FAILED
 
 
-def test_invalid_tokens_are_rejected(secured_node: SecuredNode, listeners: Listeners) -> None:
+def test_invalid_oauth_tokens_are_rejected(secured_node: SecuredNode, listeners: Listeners) -> None:
     token, now = secured_node.provider.token, int(time.time())
     tokens = {f"no {claim}": token(**{claim: None}) for claim in ("aud", "iss", "exp", "sub")} | {
         "expired": token(iat=now - 200, exp=now - 100), "early": token(nbf=now + 600),
@@ -87,7 +87,7 @@ def test_invalid_tokens_are_rejected(secured_node: SecuredNode, listeners: Liste
             assert session.login("OAUTHBEARER", secret=text) == AUTHENTICATION_FAILED, problem
 
 
-def test_a_disabled_mechanism_is_rejected(listeners: Listeners) -> None:
+def test_a_disabled_sasl_mechanism_is_rejected(listeners: Listeners) -> None:
     with listeners.connect("SASL_PLAINTEXT") as session:
         assert session.handshake("GSSAPI") == UNSUPPORTED_SASL_MECHANISM
         assert not session.receive_frame(10)

@@ -76,7 +76,7 @@ def test_a_share_member_can_acknowledge_only_records_that_it_has_acquired(partit
     assert not member.acknowledge((2, 2, ACCEPT)), "below the start offset"
 
 
-def test_malformed_acknowledgements_are_rejected(partition: Partition) -> None:
+def test_malformed_share_acknowledgements_are_rejected(partition: Partition) -> None:
     member = Member(Queue(partition, 10))
     member.take()
     for acks in (

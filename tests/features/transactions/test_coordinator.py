@@ -82,7 +82,7 @@ def test_an_empty_transactional_id_is_invalid(brokers: Brokers) -> None:
         assert brokers.send(1, api, 1, TransactionalId="", **fields)["ErrorCode"] == Code.INVALID_REQUEST
 
 
-def test_another_broker_responds_with_not_coordinator(producer: Producer) -> None:
+def test_a_broker_that_does_not_coordinate_the_transaction_returns_not_coordinator(producer: Producer) -> None:
     other = producer.coordinator() % 3 + 1
     for api, fields in _COORDINATOR_REQUESTS.items():
         assert producer.brokers.send(other, api, 4, **producer.identity, **fields)["ErrorCode"] == Code.NOT_COORDINATOR

@@ -53,7 +53,7 @@ def test_the_later_offset_commit_wins_between_two_transactions(producer: Produce
     assert offset.stable() == 2
 
 
-def test_a_stale_group_member_is_fenced(producer: Producer, offset: GroupOffset) -> None:
+def test_txn_offset_commit_fences_a_stale_group_member(producer: Producer, offset: GroupOffset) -> None:
     producer.add_offsets(offset)
     assert producer.txn_offset_commit(offset, 1, MemberId="m", GenerationIdOrMemberEpoch=1) == Code.ILLEGAL_GENERATION
     offset.commit(0)

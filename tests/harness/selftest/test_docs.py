@@ -12,7 +12,7 @@ def _links(page: Path) -> list[Path]:
     return [(page.parent / link).resolve() for link in re.findall(r"\]\(([^)#:]+)[#)]", page.read_text())]
 
 
-def test_every_link_resolves() -> None:
+def test_every_link_in_the_docs_resolves() -> None:
     assert [f"{page.name}: {link}" for page in PAGES for link in _links(page) if not link.exists()] == []
 
 
@@ -38,12 +38,12 @@ def test_every_id_that_the_docs_cite_is_defined_in_a_table() -> None:
     assert sorted(citation for citation in cited if citation[0] not in defined) == []
 
 
-def test_every_named_source_file_exists() -> None:
+def test_every_source_file_that_the_docs_name_exists() -> None:
     sources = [str(path) for top in ("crates", "tests") for path in (ROOT / top).rglob("*.*")]
     named = [(page, name) for page in PAGES for name in re.findall(r"`([\w/-]+\.(?:rs|py))`", page.read_text())]
     assert [f"{page.name}: {name}" for page, name in named if not any(s.endswith(f"/{name}") for s in sources)] == []
 
 
-def test_every_page_is_in_the_index() -> None:
+def test_every_page_of_the_docs_is_in_the_index() -> None:
     listed = {*_links(ROOT / "docs/README.md"), *_links(ROOT / "docs/architecture.md")}
     assert [page.name for page in ROOT.glob("docs/*/*.md") if page.resolve() not in listed] == []

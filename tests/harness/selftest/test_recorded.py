@@ -71,11 +71,11 @@ class TestVerifier:
         self._expect(0, 0, 1)
         self._expect(0, 0, 1, 2)
 
-    def test_a_lost_record_is_detected(self) -> None:
+    def test_the_history_verifier_detects_a_lost_record(self) -> None:
         assert "missing-from-final-read" in self._expect(1, 0)
 
-    def test_reordered_records_are_detected(self) -> None:
+    def test_the_history_verifier_detects_reordered_records(self) -> None:
         assert "acked-at-other-offset" in self._expect(1, 1, 0)
 
-    def test_a_duplicate_is_detected(self) -> None:
+    def test_the_history_verifier_detects_a_duplicate_record(self) -> None:
         assert "duplicate-record" in self._expect(1, 0, 1, 1)

@@ -51,7 +51,7 @@ def never(label: str, seconds: float, condition: Callable[[], bool]) -> None:
 
 
 @pytest.mark.config("cleanup.policy")
-def test_old_segments_are_deleted(bench: Bench) -> None:
+def test_cleanup_policy_delete_removes_expired_segments(bench: Bench) -> None:
     topic = bench.topic({"cleanup.policy": "delete", "retention.bytes": str(2 * _MIB), **_SMALL})
     bench.fill(topic, [Record(100_000)] * 60)
     until("old segments are deleted", 20, lambda: bench.start_offset(topic) > 0)
@@ -80,7 +80,7 @@ def test_compaction_waits_for_min_cleanable_dirty_ratio(bench: Bench) -> None:
 
 
 @pytest.mark.config("min.compaction.lag.ms")
-def test_recent_records_are_not_compacted(bench: Bench) -> None:
+def test_records_younger_than_min_compaction_lag_ms_are_not_compacted(bench: Bench) -> None:
     topic = bench.topic({"min.compaction.lag.ms": str(_HOUR_MS), "min.cleanable.dirty.ratio": "0"} | _COMPACT | _SMALL)
     bench.fill(topic, [_update(b"a", hours_ago) for hours_ago in (2, 2, 0, 0, 0)])
     _is_compacted_up_to(bench, topic, 1)
@@ -95,7 +95,7 @@ def test_records_past_max_compaction_lag_are_compacted_even_in_the_active_segmen
 
 
 @pytest.mark.config("delete.retention.ms")
-def test_tombstones_expire(bench: Bench) -> None:
+def test_tombstones_expire_after_delete_retention_ms(bench: Bench) -> None:
     for retention_ms, first_offset in ((_HOUR_MS, 1), (100, 2)):
         topic = bench.topic({"delete.retention.ms": str(retention_ms), **_COMPACT, **_SMALL})
         bench.fill(topic, [_update(b"a"), Record(key=b"a", value=None), _update(b"b")])
@@ -125,19 +125,19 @@ def _size_at(bench: Bench, codec: str, level: str) -> int:
 
 
 @pytest.mark.config("compression.gzip.level")
-def test_higher_gzip_levels_store_less(bench: Bench) -> None:
+def test_higher_gzip_levels_give_smaller_logs(bench: Bench) -> None:
     low, high = _size_at(bench, "gzip", "1"), _size_at(bench, "gzip", "9")
     check(high < low, f"{low} bytes at level 1, {high} at level 9")
 
 
 @pytest.mark.config("compression.zstd.level")
-def test_higher_zstd_levels_store_less(bench: Bench) -> None:
+def test_higher_zstd_levels_give_smaller_logs(bench: Bench) -> None:
     low, high = _size_at(bench, "zstd", "-50"), _size_at(bench, "zstd", "19")
     check(high < low, f"{low} bytes at level -50, {high} at level 19")
 
 
 @pytest.mark.config("file.delete.delay.ms")
-def test_segment_file_deletion_is_delayed(bench: Bench) -> None:
+def test_segment_files_are_deleted_only_after_file_delete_delay_ms(bench: Bench) -> None:
     def removed(delay_ms: int) -> str:
         topic = bench.topic({"file.delete.delay.ms": str(delay_ms), "retention.bytes": str(_MIB), **_SMALL})
         bench.fill(topic, [Record(100_000)] * 30)

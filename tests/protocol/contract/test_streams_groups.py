@@ -73,7 +73,7 @@ def test_an_assignment_whose_response_was_lost_is_sent_again(node: AuthorizedNod
     assert member.active == (set() if node.is_kafka else ALL)
 
 
-def test_invalid_joins_create_no_group(app: Application) -> None:
+def test_invalid_joins_create_no_streams_group(app: Application) -> None:
     for fields in (
         dict(MemberId=""), dict(GroupId=""), dict(RackId=""), dict(Topology=None), dict(RebalanceTimeoutMs=-1),
         dict(ActiveTasks=None), dict(StandbyTasks=[dict(SubtopologyId="0", Partitions=[0])]),
@@ -104,7 +104,7 @@ def test_streams_topologies_are_validated_and_limited_in_size(node: AuthorizedNo
     assert MISPARTITIONED in app.join("a").statuses
 
 
-def test_invalid_heartbeats_change_nothing(app: Application) -> None:
+def test_invalid_streams_group_heartbeats_change_nothing(app: Application) -> None:
     (member,) = stable(app, "a")
     before, unknown = app.describe(), [dict(SubtopologyId="7", Partitions=[0])]
     for fields, code in (
