@@ -13,8 +13,8 @@ use std::{env, fmt::Write as _, fs, path::PathBuf};
 
 use ottla_types::Level;
 
-/// The first release with each level, from level 1. A level is frozen once the workspace has that
-/// version.
+/// The first Ottla release with each feature level, from level 1. A level's formats are frozen once
+/// the workspace has that version.
 const RELEASES: [[u32; 3]; 2] = [[0, 2, 0], [0, 3, 0]];
 
 const UPDATE: &str = "OTTLA_WRITE_GOLDEN=1 cargo test --workspace --lib golden_";

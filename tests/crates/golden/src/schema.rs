@@ -1,5 +1,6 @@
-//! Lists the declarations that define formats, one fact per line, and checks that released ones stay
-//! and that new ones are gated. The list comes from the source, so nobody has to remember a sample.
+//! Extracts from the source code every declaration that defines a stored or wire format, as one
+//! "fact" per line. Checks that released facts are unchanged, and that new ones are optional or
+//! need a new feature level. Reading the source means that nobody has to remember to add a sample.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,7 +74,8 @@ fn golden_schema() {
     }
 }
 
-/// Returns what is wrong with the additions of a level, as far as their declarations show.
+/// Returns the new format declarations that an older binary could meet, because they are neither
+/// optional nor tied to `level`.
 fn ungated(new: &Facts, released: &Facts, level: Level) -> Vec<String> {
     let problem = |fact: &String| {
         let (owner, _) = fact.split_once(" field ").unwrap_or_default();
@@ -137,7 +139,7 @@ fn read_sources(path: &Path, facts: &mut Facts) {
     {
         read_config_keys(table, &fs::read_to_string(path).unwrap(), facts);
     } else if name.ends_with(".rs") {
-        // Facts name a crate without its folder, so that it can move.
+        // A fact names a crate without its parent folder, so that moving the crate changes no fact.
         let relative = path.strip_prefix(root().join("crates")).unwrap();
         let relative = std::path::PathBuf::from_iter(relative.components().skip(1));
         read_rust(
@@ -341,8 +343,8 @@ fn split_attributes(mut tokens: &[TokenTree]) -> (Vec<String>, &[TokenTree]) {
     }
 }
 
-/// Gives a field or variant the name under which it is stored, and removes that `serde(rename)` from
-/// `attributes`. A change of the Rust name alone then changes no fact.
+/// Gives a field or variant the name under which it is stored, and removes that `serde(rename)`
+/// from `attributes`. A change of the Rust name alone then changes no fact.
 fn with_stored_name(member: &[TokenTree], attributes: &mut Vec<String>) -> Vec<TokenTree> {
     let mut member = member.to_vec();
     attributes.retain(|attribute| {

@@ -71,9 +71,9 @@ impl World {
         Ok(())
     }
 
-    /// Checks that an electable replica stores all committed records (guarantees
-    /// `isr-completeness`, `leader-completeness`). Skips a crashed replica that lost data, because
-    /// it leaves the ISR when it registers again (guarantee `leader-completeness`).
+    /// Checks that an electable replica stores all committed records (guarantees `isr-completeness`
+    /// and `leader-completeness`). Skips a crashed replica that lost data, because it leaves the
+    /// ISR when it registers again.
     fn check_member(
         &self,
         node: &Node,

@@ -31,7 +31,7 @@ pub(crate) enum Event {
     Fence(BrokerId),
     /// A broker reports that it is ready to serve.
     Unfence(BrokerId),
-    /// The detector finds that a broker makes no progress.
+    /// The controller demotes a broker that makes no progress.
     Demote(BrokerId),
     /// A demoted broker has been healthy for long enough.
     Reinstate(BrokerId),

@@ -1,7 +1,9 @@
-//! Searches every state of one replica's life on one broker: its slot, its directory and its role.
+//! Searches every state of one replica's life cycle on one broker: its slot, its directory and its
+//! role.
 //!
-//! The searches of `search.rs` begin with open logs that fit. These two cover what comes before and
-//! after, with the production `Slots` and `Replica`, and a disk that may fail or stall at each step.
+//! The searches of `search.rs` begin with logs that are open and ready to replicate. The two
+//! searches here cover opening, preparing and removing a log, with the production `Slots` and
+//! `Replica`, and a disk that may fail or stall at each step.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -23,7 +25,7 @@ trait Model: Clone + Debug + Eq + Hash {
     /// Takes a step, and checks what must hold during and after it.
     fn take(&mut self, step: Self::Step) -> Result<(), Violation>;
 
-    /// Runs on without faults or new metadata, and checks the state in which the replica ends.
+    /// Continues without faults or new metadata, and checks the replica's final state.
     fn settle(self) -> Result<(), Violation>;
 }
 

@@ -1,7 +1,7 @@
 //! A model broker: the replica under test, its in-memory log and the leader's follower sessions.
 //!
-//! Follows the same order as `crates/broker/broker`: append or truncate, notify the replica, then perform
-//! its effects.
+//! Follows the same order as `crates/broker/broker`: append or truncate, notify the replica, then
+//! perform its effects.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ use crate::{
 
 mod sends;
 
-/// The model's constant time. Only [`Input::LagTimeout`] passes a later one, so timeouts can fire in
-/// any state and states never differ by their clock alone.
+/// The model's constant time. Only [`Input::LagTimeout`] passes a later one, so timeouts can fire
+/// in any state and states never differ by their clock alone.
 const NOW: MonotonicMs = MonotonicMs(0);
 const FAR_AHEAD: MonotonicMs = MonotonicMs(1_000_000);
 
@@ -428,9 +428,8 @@ fn pretend_committed(replica: &mut Replica, proposal: &IsrProposal) {
     replica.on_isr_response(NOW, proposal, &answer, &mut Vec::new());
 }
 
-/// Checks that a leader's high watermark never decreases within an epoch (guarantee
-/// `monotonic-offsets`), and that no high watermark exceeds the log end (guarantee
-/// `monotonic-offsets`).
+/// Checks that a leader's high watermark never decreases within an epoch, and that no high
+/// watermark exceeds the log end (guarantee `monotonic-offsets`).
 fn check_marks(id: BrokerId, before: &Replica, after: &Replica) -> Result<(), Violation> {
     let from = before.high_watermark();
     let to = after.high_watermark();

@@ -26,8 +26,8 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Creates bounds without demotions or a state limit from `[records, leader_changes, versions, crashes,
-    /// late]`.
+    /// Creates bounds without demotions or a state limit from `[records, leader_changes, versions,
+    /// crashes, late]`.
     #[must_use]
     pub const fn new(mode: FlushMode, counts: [u8; 5]) -> Bounds {
         let [records, leader_changes, versions, crashes, late] = counts;

@@ -4,7 +4,7 @@
 //! This small simulation runs after each main run, with the same seed. Several clients change the
 //! same few topics concurrently, and any command or response may be lost. The metadata state
 //! machine and the broker's interpretation of a retried command are production code; the retry loop
-//! mirrors the controller link's.
+//! mirrors that of the controller client.
 
 mod controllers;
 

@@ -54,7 +54,8 @@ impl Checks {
     }
 }
 
-/// Something that a broker was seen to do to a log. Faults and clients aim at these moments.
+/// A change that a broker made to a log. Some faults and client requests are triggered by these
+/// changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogChange {
     BecameLeader(PartitionId),
@@ -75,7 +76,7 @@ pub(crate) struct Checker<'a> {
     pub(crate) faults: &'a Injection,
     /// The partitions that the producers write to.
     pub(crate) partitions: &'a [PartitionId],
-    // Each workload has the model of what its clients were told.
+    // The producers and consumers, with the model of the responses that they have received.
     pub(crate) clients: &'a mut Clients,
     pub(crate) groups: &'a mut Groups,
     pub(crate) transactions: &'a mut Transactions,

@@ -37,7 +37,7 @@ pub(crate) struct Commands {
     pub(crate) size_queries: Option<mpsc::Receiver<SizeQuery>>,
 }
 
-/// A broker's question to the balancer: how large are the replicas that it has to rebuild?
+/// A broker's query to the balancer for the sizes of the replicas that the broker has to rebuild.
 pub(crate) struct SizeQuery {
     pub(crate) broker_id: BrokerId,
     pub(crate) reply: oneshot::Sender<Status>,

@@ -12,7 +12,7 @@ const EXPECTED: &str = include_str!("../coverage.txt");
 pub(crate) struct Coverage {
     /// The number of seeds that reached each point.
     seeds: BTreeMap<String, u64>,
-    /// For each factor, those that took effect in the same run.
+    /// For each feature or fault, the others that took effect in the same run.
     met: BTreeMap<Factor, BTreeSet<Factor>>,
 }
 

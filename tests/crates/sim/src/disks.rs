@@ -21,7 +21,8 @@ pub struct Disk {
     pub files: MemFiles,
     /// The injected faults, which outlast a restart.
     pub(crate) faults: Faults,
-    /// Whether the disk becomes full when its broker next rolls a segment, before the flush.
+    /// Whether the disk becomes full when its broker next rolls a segment, before the roll is
+    /// flushed.
     pub(crate) fills_at_roll: bool,
     /// When a fault last made the disk fail or hang.
     pub(crate) failed_at: Option<Micros>,

@@ -32,7 +32,7 @@ pub(crate) enum NodeEvent {
     Disk {
         job: u64,
     },
-    /// The broker polls its replica streams and controller link.
+    /// The broker polls its replica streams and its controller client.
     Poll,
     Recover,
     /// The broker receives metadata from the controller.

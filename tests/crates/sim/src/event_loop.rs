@@ -20,7 +20,8 @@ const STEPS_MAX: u64 = 2_000_000;
 const TICK: Micros = 20 * MS;
 
 impl World {
-    /// Ends the faults, and processes events until the cluster converges or an invariant is violated.
+    /// Ends the faults, and processes events until the cluster converges or an invariant is
+    /// violated.
     pub(crate) fn converge(&mut self) {
         self.queue.put(self.now, Event::EndFaults);
         self.run_until(Micros::MAX);

@@ -66,7 +66,8 @@ impl World {
         }
     }
 
-    /// Returns `None` if the fault does not apply in the cluster's present state, or not yet.
+    /// Injects a fault. Returns `None` if the fault does not apply in the cluster's present state,
+    /// or not yet.
     fn inject(&mut self, fault: Fault, node: usize, rng: &mut Rng) -> Option<()> {
         let kind = fault.kind;
         let lasts = fault.lasts;
@@ -166,7 +167,8 @@ impl World {
             FaultKind::ChangeFactor => self.change_factor(rng)?,
             FaultKind::PreferredElection => self.elect_preferred(),
             FaultKind::Upgrade => self.upgrade(),
-            // What these create while the volumes are absent is lost with the empty directories.
+            // Skip an operator's requests while the brokers run without their volumes: any log that
+            // they create would be lost with the empty directories.
             _ if !self.faults.unmounted.is_empty() => return None,
             FaultKind::RecreateTopic | FaultKind::ImportStrays
                 if self.may_be_registered_unmounted() =>

@@ -70,7 +70,8 @@ pub(crate) fn hunt(search: &Search) -> bool {
             let is_extra = seed >= end;
             let seed = search_seed(seed);
             let params = Params::of(seed);
-            // A point that one seed in 150 reaches is missed by 500 seeds once in thirty searches.
+            // Extra seeds run only to reach rare coverage points. For example, 500 seeds miss a
+            // point that one seed in 150 reaches in one of thirty searches.
             if is_extra {
                 let missed = totals
                     .lock()
@@ -124,7 +125,7 @@ fn on_all_cores(work: impl Fn() + Copy + Send) {
     });
 }
 
-/// Returns whether a seed is worth running for a coverage point. The rarest need a certain fault.
+/// Returns whether a seed can reach a coverage point. The rarest points need a particular fault.
 fn may_reach(params: &Params, point: &str) -> bool {
     match point {
         "records that a leader lacked were kept as a stray" => {

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ottla_rpc::replication::{FollowerMessage, LeaderMessage};
 
-/// Number of recent messages kept per lane for replay.
+/// Number of recent messages kept per replica stream for replay.
 const KEPT: usize = 6;
 
-/// Identifies a replication lane: the follower's node and incarnation, the leader's, and the lane
-/// number.
+/// Identifies a replica stream: the follower's node and incarnation, the leader's node and
+/// incarnation, and the stream number.
 pub(crate) type Ends = ((usize, u32), (usize, u32), u32);
 
-/// Recent messages of each replication lane, with the id of the connection that carried them.
+/// Recent messages of each replica stream, with the id of the connection that carried them.
 #[derive(Default)]
 struct Passed<T>(BTreeMap<Ends, VecDeque<(u64, T)>>);
 

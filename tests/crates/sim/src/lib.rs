@@ -10,12 +10,14 @@
 //! 1. `models`, `state` and `node`: data that knows nothing of a run.
 //! 2. `checks`: one file per subject. They read the cluster, and cannot change it.
 //! 3. `world`: all state, and the event queue.
-//! 4. `cluster`, `workloads` and `faults`: the actors. They are methods of `World` and may call each other.
+//! 4. `cluster`, `workloads` and `faults`: the actors. They are methods of `World` and may call
+//!    each other.
 //! 5. `event_loop`, which passes each event to its actor.
 //!
 //! Above them, `recovery` runs several such clusters, with mirrors and restores between them.
 //!
-//! Start at [`Scenario`] for a scripted test, and at [`run`] for a random one. See `docs/internals/simulation.md` for usage.
+//! Start at [`Scenario`] for a scripted test, and at [`run`] for a random one. See
+//! `docs/internals/simulation.md` for usage.
 
 mod admins;
 mod broker_log;
@@ -76,11 +78,13 @@ pub struct Outcome {
     pub steps: u64,
     /// Number of batches acknowledged with acks=all.
     pub acked: usize,
-    /// Hit count of each coverage point: a factor that took effect, a situation, or a logged message.
+    /// Hit count of each coverage point: a factor that took effect, a situation, or a logged
+    /// message.
     pub reached: BTreeMap<String, u64>,
     /// The human-readable trace, if requested.
     pub lines: Vec<String>,
-    /// The faults that were injected, each with the broker that it hit. Empty with several clusters.
+    /// The faults that were injected, each with the broker that it hit. Empty with several
+    /// clusters.
     pub faults: Vec<Fault>,
 }
 

@@ -48,7 +48,8 @@ enum Command {
         /// Continue after a seed fails
         #[arg(long)]
         keep_going: bool,
-        /// Go on beyond --seeds until every expected coverage point is reached, and fail if one never is
+        /// Go on beyond --seeds until every expected coverage point is reached, and fail if one
+        /// never is
         #[arg(long)]
         demand_coverage: bool,
     },

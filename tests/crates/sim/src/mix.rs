@@ -1,6 +1,7 @@
-//! The features and faults of one run: a random subset, so that every pair meets in some seed.
+//! The features and faults of one run: a random subset, so that every pair of them occurs together
+//! in some seed.
 //!
-//! `Factor::requirement` and `Mix::has_conflict` hold the only rules about which go together.
+//! `Factor::requirement` and `Mix::has_conflict` hold the only rules about which can be combined.
 
 mod factors;
 
@@ -13,7 +14,7 @@ pub use self::factors::{Factor, FaultKind, Feature, Recovery};
 /// The seeds from this one on have several clusters.
 const FIRST_RECOVERY_SEED: u64 = 1_000_000_000_000_000_000;
 
-/// Returns the seed that a search runs in place of `number`. One in three has several clusters.
+/// Returns the seed that a search runs as its run `number`. One seed in three has several clusters.
 #[must_use]
 pub fn search_seed(number: u64) -> u64 {
     if number.is_multiple_of(3) && number < FIRST_RECOVERY_SEED {
@@ -45,7 +46,8 @@ impl Mix {
         for _ in 0..count {
             drawn.extend(rng.pick(kinds).map(Factor::Fault));
         }
-        // In random order, so that either side of a conflict wins in some seeds.
+        // Add the factors in random order, so that each of two conflicting factors is kept in some
+        // seeds.
         let mut mix = if seed < FIRST_RECOVERY_SEED {
             Mix::default()
         } else {
@@ -75,7 +77,8 @@ impl Mix {
         })
     }
 
-    /// Returns whether the run has several clusters, and the applications of `recovery/` as its clients.
+    /// Returns whether the run has several clusters, and the applications of `recovery/` as its
+    /// clients.
     #[must_use]
     pub fn has_recovery(&self) -> bool {
         matches!(self.0.last(), Some(Factor::Recovery(_)))
@@ -89,7 +92,8 @@ impl Mix {
         (!mix.has_conflict()).then_some(mix)
     }
 
-    /// Like [`Mix::with`] for a script, whose author sees to it that the cluster can survive.
+    /// Adds a factor for a scenario without checking for conflicts. The scenario's author must
+    /// ensure that the cluster can survive it.
     pub(crate) fn insert(&mut self, factor: Factor) {
         let required = |factor: &Factor| factor.requirement().map(Factor::Feature);
         self.0.extend(std::iter::successors(Some(factor), required));
@@ -171,9 +175,11 @@ impl Mix {
             self.has(Feature::CrashesOnly) && !self.has_only_crashes(),
             self.replicas() < 3 && needs_three_replicas,
             self.has(Feature::OneReplica) && (self.has(Feature::TwoReplicas) || rewinds_log),
-            // The model of a recovery knows only what clients see, and has its own ways to lose records.
+            // With several clusters, only the clients' view is checked, and the procedures already
+            // lose records in their own ways.
             self.has_recovery() && (needs_replica_checks || rewinds_log || self.loses_unflushed()),
-            // No second durable copy is guaranteed, so no system survives these.
+            // With `min.insync.replicas=1` or without fsync, no second durable copy is guaranteed,
+            // so no system could survive disk damage.
             damages_disk && (self.has(Feature::MinIsrOne) || self.has(Feature::PageMode)),
             self.loses_unflushed() && (rewinds_log || recovers_quorum),
             self.has(FaultKind::Unmount) && self.loses_records(),

@@ -1,4 +1,5 @@
-//! What clients were told, and what the logs may therefore contain. Nothing here knows the cluster.
+//! Models of the responses that clients received, and of what the logs may therefore contain. These
+//! modules do not depend on the simulated cluster.
 
 pub(crate) mod group_promises;
 pub(crate) mod journal;

@@ -30,7 +30,7 @@ pub(crate) enum Defect {
     Lag(Micros),
     /// Withholds new metadata from a broker, whose heartbeats and commands still work.
     NoMetadata,
-    /// Keeps the commands of a broker from being committed until the defect is repaired.
+    /// Keeps a broker's controller commands from being committed until the defect is repaired.
     HeldCommands,
 }
 
@@ -100,14 +100,16 @@ impl Net {
         !self.defects.is_empty() && self.defects_of(from, to).any(|known| known == defect)
     }
 
-    /// Returns whether a script has set a defect of the protocol, which also applies within one node.
+    /// Returns whether a scenario has set this protocol-level defect, such as withheld metadata.
+    /// Such a defect applies even between a broker and the controller on its own node.
     pub(crate) fn withholds(&self, path: Path, defect: Defect) -> bool {
         self.defects
             .get(&path)
             .is_some_and(|defects| defects.contains(&defect))
     }
 
-    /// A combined controller has the defects of its node too, and none towards that node's broker.
+    /// Returns the defects of a path. A controller on a combined node shares that node's defects,
+    /// except towards the node's own broker.
     fn defects_of(&self, from: Place, to: Place) -> impl Iterator<Item = Defect> {
         let machine = |place| match (place, self.controller_node) {
             (Place::Controllers, Some(node)) => Place::Broker(node),

@@ -35,7 +35,7 @@ use crate::{
     },
 };
 
-/// Transport state of a broker's controller link.
+/// Transport state of a broker's controller client.
 #[derive(Default)]
 pub(crate) struct ControllerConnection {
     /// The in-flight registration: request token, incarnation id and send time.
@@ -96,7 +96,7 @@ pub(crate) struct Node {
     /// When the controller in this process last handed over its role.
     pub(crate) resigned_at: Option<std::time::Instant>,
     pub(crate) controller_client: ControllerConnection,
-    /// Connection ids of this node's streams to leaders, by leader and lane.
+    /// Connection ids of this node's replica streams to leaders, by leader and stream number.
     pub(crate) calls: BTreeMap<(usize, u32), u64>,
     /// Connection ids of all replica streams to or from this node.
     pub(crate) streams: BTreeSet<u64>,
@@ -221,7 +221,8 @@ impl Node {
             return false;
         };
         for disk in &mut self.disks {
-            // Opening ignores a failed sync of a parent directory, which may be on another disk.
+            // Opening a log directory ignores a failed sync of its parent directory, which may be
+            // on another disk.
             disk.calls_before_detection
                 .set(Some(disk.files.calls_after_failure()).filter(|calls| *calls > 0));
         }
@@ -260,7 +261,8 @@ impl Node {
         true
     }
 
-    /// Returns whether the power has failed in a file operation, so that nothing leaves the machine.
+    /// Returns whether the power has failed during a file operation. The machine then sends no more
+    /// messages.
     pub(crate) fn is_off(&self) -> bool {
         self.disks.iter().any(|disk| disk.files.is_off())
     }
@@ -317,7 +319,8 @@ impl Node {
         })
     }
 
-    /// Returns for how long faults hold up a job. One that is no flush waits only if all disks hang.
+    /// Returns for how long faults delay a disk job. A job other than a flush is delayed only if
+    /// all disks hang.
     pub(crate) fn delay_of(&self, job: &DiskJob) -> Micros {
         let is_synced = |disk: &Disk| job.syncs.as_ref() == Some(&disk.path);
         match self.disks.iter().position(is_synced) {
@@ -333,7 +336,8 @@ fn config(id: BrokerId, disks: &[Disk], params: &Params) -> BrokerConfig {
         .bucket
         .map_or_else(Vec::new, |bucket| bucket.configs());
     if let Some(compaction) = params.compaction.filter(|_| params.has_bucket()) {
-        // A pass over a remote log ignores `config.cleaner`.
+        // Compaction of a remote log ignores `config.cleaner`, so its buffer size is set
+        // separately.
         let bytes = compaction.cleaner.dedupe_buffer_bytes;
         overrides.push(format!("log.cleaner.dedupe.buffer.size={bytes}"));
     }
@@ -433,7 +437,8 @@ fn tune_logs(config: &mut BrokerConfig, params: &Params) {
 }
 
 impl Node {
-    /// Returns whether a replica knows that it lacks removed records. Its log cannot be checked.
+    /// Returns whether a replica has detected that some of its files were removed. The checks then
+    /// skip its log.
     pub(crate) fn is_missing_records(&self, replica: &ReplicaSnapshot) -> bool {
         let damage = || replica.reader.as_ref()?.damage();
         self.lost_files == Some(replica.id) && damage().is_some()

@@ -42,7 +42,8 @@ pub(crate) fn true_time(now: Micros) -> WallClockMs {
 pub(crate) enum Origin {
     /// They are drawn from the seed, and the controller places the replicas.
     Seed,
-    /// They are fixed, and the first partition of each topic is on brokers 1, 2 and 3 in this order.
+    /// They are fixed, and the first partition of each topic is on brokers 1, 2 and 3 in this
+    /// order.
     Script,
 }
 
@@ -68,9 +69,9 @@ pub struct Params {
     pub partitions: i32,
     pub shards: usize,
     pub min_isr: usize,
-    /// Whether topics use flush mode `page` (acknowledge before fsync) instead of `ack`.
+    /// Whether topics acknowledge records without waiting for fsync.
     pub page: bool,
-    /// Whether logs keep their tails in memory, which not every file system allows.
+    /// Whether logs buffer small appends in memory, which not every file system allows.
     pub keeps_tails: bool,
     pub segment_bytes: u64,
     pub lag_ms_max: u64,
@@ -177,7 +178,8 @@ impl Params {
         params
     }
 
-    /// Makes time for one long fault, and leaves it to the detector to restore progress.
+    /// Adjusts the parameters for one long fault, so that only a demotion, and no timeout, can
+    /// restore progress.
     fn fit_lone_fault(&mut self, rng: &mut Rng) {
         let earlier = u64::from(self.mix.has(FaultKind::Relapse)) * rng.between(6, 16) * SECOND;
         self.faults_until = rng.between(3_000, 5_000) * MS + earlier + LONE_FAULT;
@@ -188,7 +190,8 @@ impl Params {
         self.pause_between_sends = self.pause_between_sends.max(48 * MS);
     }
 
-    /// Shortens each period of faults, and keeps restore points until a takeover has fenced their owner.
+    /// Adjusts the parameters for a run with several clusters: shortens each period of faults, and
+    /// keeps restore points until a takeover has fenced the cluster that wrote them.
     fn fit_recovery(&mut self) {
         self.faults_until /= 2;
         self.brokers = self.brokers.min(4);

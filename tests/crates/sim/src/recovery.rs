@@ -1,7 +1,8 @@
 //! Runs with several clusters: an operator moves applications to a mirror or to a restored cluster.
 //!
-//! Each cluster is a [`World`] with its own faults, and all share one virtual time. After each move,
-//! a consumer reads everything, and `model.rs` compares that with what the applications were told.
+//! Each cluster is a [`World`] with its own faults, and all share one virtual time. After each
+//! move, a consumer reads everything, and `model.rs` compares the result with the responses that
+//! the applications received.
 
 mod applications;
 mod clusters;
@@ -24,14 +25,14 @@ use self::{
 };
 use crate::{mix::Recovery, world::World};
 
-/// Plays the run that `report` has the parameters of. No broker starts in `report`: it collects the
-/// traces and violations of all clusters.
+/// Executes a run with several clusters, using the parameters of `report`. No broker starts in
+/// `report`: it only collects the traces and violations of all clusters.
 pub(crate) fn run(report: &mut World) {
     drive(report, play);
 }
 
-/// Returns a mirror that has lost its source, and has copied records beyond its cut. Returns `None`
-/// after a violation.
+/// Returns a mirror cluster that has lost its source, and has copied records beyond its last
+/// consistent cut. Returns `None` after a violation.
 pub(crate) fn orphaned_standby(report: &mut World) -> Option<World> {
     drive(report, async |mut operator| {
         operator.start_applications().await?;
@@ -50,7 +51,8 @@ pub(crate) fn restoring_cluster(report: &mut World) -> Option<World> {
     })
 }
 
-/// Runs all clusters until the operator's `steps` end. They begin with one cluster that has its topics.
+/// Runs all clusters until the operator's `steps` end. They begin with one cluster that has its
+/// topics.
 fn drive<T>(report: &mut World, steps: impl AsyncFnOnce(Operator<'_>) -> Checked<T>) -> Option<T> {
     let clusters = Clusters::new(report.trace.has_lines());
     let mut operator = Operator::new(report.params.clone(), &clusters);

@@ -29,9 +29,9 @@ const TRACE_LINES: usize = 200;
 
 /// The set-up of a scripted test.
 ///
-/// By default there are three brokers with fsync and `min.insync.replicas=2`, and separate controllers.
-/// The topic `t` has one partition with the replicas 1, 2 and 3, segments of 2 KiB, and a consumer.
-/// `tests/scenarios/truncation.rs` has examples.
+/// By default there are three brokers with fsync and `min.insync.replicas=2`, and separate
+/// controllers. The topic `t` has one partition with the replicas 1, 2 and 3, segments of 2 KiB,
+/// and a consumer. `tests/scenarios/truncation.rs` has examples.
 #[must_use = "a scenario does nothing until it is run"]
 pub struct Scenario {
     origin: Origin,
@@ -58,7 +58,8 @@ impl Default for Scenario {
 }
 
 impl Scenario {
-    /// Draws the cluster and its clients from a seed, as a search does. The script begins at time zero.
+    /// Draws the cluster and its clients from a seed, as a search does. The script begins at time
+    /// zero.
     pub fn random(seed: u64) -> Scenario {
         Scenario {
             origin: Origin::Seed,
@@ -89,19 +90,21 @@ impl Scenario {
         Scenario { configure, ..self }
     }
 
-    /// Runs the script several times, with other delays and other writes that survive a power cut.
+    /// Runs the script several times, each with different delays and different writes that survive
+    /// a power loss.
     pub fn repeat(self, runs: u64) -> Scenario {
         Scenario { runs, ..self }
     }
 
-    /// Names a planted bug that makes the scenario fail. A build with the feature `mutants` checks that.
+    /// Names an injected bug that must make the scenario fail. A build with the feature `mutants`
+    /// checks that it does.
     pub fn catches(mut self, mutant: Mutant) -> Scenario {
         self.mutants.push(mutant);
         self
     }
 
-    /// Runs `script` on a healthy cluster. Then ends all faults and starts all brokers: the replicas
-    /// must become equal, and must hold every acknowledged record.
+    /// Runs `script` on a healthy cluster. Then ends all faults and starts all brokers: the
+    /// replicas must become equal, and must hold every acknowledged record.
     ///
     /// # Panics
     /// A guarantee is violated, or the script panics. The end of the trace is printed first.
@@ -124,10 +127,12 @@ impl Scenario {
         });
     }
 
-    /// Runs `script` on a mirror that has lost its source, and has copied records beyond its cut. The
-    /// checks do not know copied logs, so the script must assert what it expects of them.
+    /// Runs `script` on a mirror cluster that has lost its source, and has copied records beyond
+    /// its last consistent cut. The replica checks do not cover mirrored logs, so the script must
+    /// assert what it expects of them.
     ///
     /// # Panics
+    ///
     /// As [`Scenario::run`] does.
     pub fn run_on_standby(self, script: impl Fn(&mut Cluster)) {
         self.with(Recovery::ForcedPromotion)
@@ -150,7 +155,7 @@ impl Scenario {
     }
 
     fn check(&self, script: &dyn Fn(&mut Cluster)) {
-        // A mutant is active in all threads of the process.
+        // Run alone, because an enabled mutant affects all threads of the process.
         #[cfg(feature = "mutants")]
         let _alone = {
             static RUNNING: std::sync::Mutex<()> = std::sync::Mutex::new(());
@@ -163,7 +168,8 @@ impl Scenario {
                 let _ = self.attempt(seed, script, true);
                 let run = seed - self.first_seed + 1;
                 println!("run {run} of {} failed: {failure}", self.runs);
-                // The script's own panic has printed its line.
+                // Continue the script's panic without a new message: it has already printed its
+                // location.
                 std::panic::resume_unwind(Box::new(failure));
             }
         }

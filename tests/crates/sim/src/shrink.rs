@@ -31,7 +31,8 @@ pub fn shrink(params: &Params, id: &str, runs_max: usize) -> Outcome {
     run_plan(params.clone(), plan, true)
 }
 
-/// Returns the source code of a [`crate::Scenario`] that repeats a run, given its [`Outcome::faults`].
+/// Returns the source code of a [`crate::Scenario`] that repeats a run, given its
+/// [`Outcome::faults`].
 #[must_use]
 pub fn script(params: &Params, faults: &[Fault]) -> String {
     let mut lines = vec![format!("Scenario::random({})", params.seed)];

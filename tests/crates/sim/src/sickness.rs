@@ -1,4 +1,4 @@
-//! What each fault does that makes nodes slow or half-connected, and loses nothing.
+//! The effects of the faults that make nodes slow or partly unreachable, but lose no data.
 
 use std::collections::BTreeSet;
 
@@ -9,16 +9,17 @@ use crate::{
     rng::Rng,
 };
 
-/// The effect of a fault. It follows from the fault and its target, so that healing can undo it.
+/// The effect of a fault. It is computed from the fault and its target, so that ending the fault
+/// can undo exactly this effect.
 #[derive(Debug)]
 pub(crate) enum Sickness {
-    /// Syncs take longer, or hang. Without a `disk`, those of all disks do.
+    /// Syncs take longer, or hang: on `disk`, or on all disks if that is `None`.
     Disks {
         nodes: Vec<usize>,
         disk: Option<usize>,
         delay: Micros,
     },
-    /// A shard is not stepped. With a `disk`, the cause is that this disk hangs.
+    /// A shard stops running. If `disk` is set, the cause is that this disk hangs.
     Shard {
         node: usize,
         shard: usize,
@@ -40,7 +41,8 @@ pub(crate) enum Sickness {
 }
 
 impl Sickness {
-    /// Returns `None` for all other kinds of faults.
+    /// Returns the effect of a fault, or `None` if it is not a fault that makes nodes slow or
+    /// unreachable.
     pub(crate) fn of(fault: Fault, node: usize, params: &Params) -> Option<Sickness> {
         let rng = &mut Rng::new(fault.choice ^ 0x63_7574);
         let disk = rng.chance(600).then(|| rng.index(params.disks));
@@ -57,7 +59,8 @@ impl Sickness {
                 disks((0..params.brokers).collect(), None, slow)
             }
             FaultKind::BlockShard => {
-                // With several disks, a group is a home shard and then one shard for each disk.
+                // With several disks, each group of shards has a home shard followed by one shard
+                // for each disk.
                 let group_size = params.disks + usize::from(params.disks > 1);
                 let shard = rng.index(params.shards) * group_size + disk.map_or(0, |disk| disk + 1);
                 Sickness::Shard { node, shard, disk }
@@ -120,7 +123,7 @@ impl Sickness {
         Some(Sickness::Links { paths, defect })
     }
 
-    /// Returns the nodes without any one of which the cluster would be healthy.
+    /// Returns each node whose removal alone would leave the rest of the cluster healthy.
     pub(crate) fn culprits(&self, brokers: usize) -> BTreeSet<usize> {
         match self {
             Sickness::Disks { nodes, .. } if nodes.len() > 1 => BTreeSet::new(),

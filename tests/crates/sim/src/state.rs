@@ -1,6 +1,7 @@
 //! The state of the simulated actors, which `World` holds.
 //!
-//! Nothing here knows the `World`. The modules that act on this state are above it.
+//! These modules do not depend on `World`. The modules that act on this state are in a higher
+//! layer.
 
 pub(crate) mod bucket;
 pub(crate) mod clients;

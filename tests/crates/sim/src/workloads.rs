@@ -1,4 +1,4 @@
-//! The clients of a run. Each tells its model of every request and response.
+//! The clients of a run. Each reports every request and response to its model, which checks them.
 
 mod bucket_reader;
 pub(crate) mod clients;

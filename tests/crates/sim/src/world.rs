@@ -47,7 +47,7 @@ pub(crate) struct World {
     pub(crate) trace: Trace,
     pub(crate) violations: Vec<Violation>,
 
-    // The cluster.
+    // The simulated network.
     pub(crate) net: Net,
     pub(crate) nodes: Vec<Node>,
     pub(crate) controllers: Controllers,
@@ -59,7 +59,7 @@ pub(crate) struct World {
     /// How this cluster treats the requests of a mirror.
     pub(crate) source_link: SourceLink,
 
-    // The workloads.
+    // The partitions that the producers write to.
     pub(crate) partitions: Vec<PartitionId>,
     pub(crate) topics: Topics,
     pub(crate) clients: Clients,

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use ottla_sim::run;
 
-/// The last one has several clusters.
+/// The seeds to repeat. The last one has several clusters.
 const SEEDS: [u64; 5] = [1, 2, 3, 4, 1_000_000_000_000_000_057];
 
 #[test]

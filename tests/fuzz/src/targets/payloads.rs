@@ -34,7 +34,8 @@ pub fn run(input: &[u8]) {
     });
 }
 
-/// The crate reports a panic as an error, which must not pass for a rejection here.
+/// The schema crate reports a panic as an error. This makes the fuzz target fail on it, instead of
+/// treating it as a rejected input.
 fn accepted<T>(result: Result<T, PayloadError>) -> Option<T> {
     result
         .inspect_err(|error| assert!(!error.reason.starts_with("the codec failed")))

@@ -10,7 +10,8 @@ use crate::allocations::within;
 const BYTES_FACTOR: usize = 256;
 const SMALL_BYTES: usize = 16 * 1024;
 
-/// Runs one input: an index into `Api::ALL`, a version byte, then a response without its correlation id.
+/// Runs one input: an index into `Api::ALL`, a version byte, then a response without its
+/// correlation id.
 pub fn run(input: &[u8]) {
     let [api, version, body @ ..] = input else {
         return;

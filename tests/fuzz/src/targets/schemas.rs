@@ -42,7 +42,7 @@ pub fn run(input: &[u8]) {
         0 => String::from_utf8_lossy(bytes).into_owned(),
         _ => BASE64_STANDARD.encode(bytes),
     };
-    // Compiled patterns account for most of the constant.
+    // Compiled regular expressions account for most of the 128 MiB.
     within(1024 * text.len() + (128 << 20), || {
         let parse = |text: &str| Schema::parse(sample.format(), text, &[]);
         let schema = match parse(&text) {

@@ -25,9 +25,9 @@ use super::produce::NOW;
 
 pub(super) const TOPIC: &str = "orders";
 
-/// The first one leads every partition.
+/// The brokers of the cluster. The first broker leads every partition.
 const BROKERS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
-/// More than any background task needs to take all its steps.
+/// How often each background task is polled. This is more than any task needs to finish its work.
 const TASK_POLLS: usize = 32;
 
 /// Both ends of a replica stream.
@@ -41,7 +41,8 @@ pub(super) struct Cluster {
     clock: Arc<DrivenClock>,
     brokers: Vec<DrivenBroker>,
     streams: Vec<Stream>,
-    /// The time as the streams see it. It runs fast, so that they hold nothing back.
+    /// The clock of the replica streams. It runs fast, so that they never delay a message for
+    /// batching.
     stream_time: Instant,
     directory: TempDir,
 }

@@ -35,7 +35,7 @@ use super::{
     produce::{NOW, VERSION},
 };
 
-/// Enough requests for the logs to be created and linked to the journal.
+/// Enough requests for the logs to be created and to start using the journal.
 const WARM_UP_REQUESTS: usize = 4;
 const POLLS_MAX: usize = 10_000;
 /// The size and the correlation id before a response.
@@ -48,7 +48,8 @@ struct Connection {
     cluster: Cluster,
     gateway_runtime: Runtime,
     _gateway: Gateway,
-    /// It never runs, because the coordinators' timers would make the counts depend on real time.
+    /// The coordinators' runtime. It is never run, because its timers would make the instruction
+    /// counts depend on real time.
     _coordinator_runtime: Runtime,
 }
 
@@ -67,7 +68,8 @@ pub(super) fn produce(partitions: i32) -> Result<Iteration> {
         connection.cluster.run_background_tasks()?;
     }
     Ok(Box::new(move || {
-        // An error comes with a message. Decoding the response would add the client's instructions.
+        // Check only the response's length, which an error message would change. Decoding the
+        // response would add the client's instructions to the count.
         ensure!(connection.call(&request)?.len() == success_bytes);
         Ok(())
     }))
@@ -110,7 +112,7 @@ impl Connection {
             socket: listener,
             replication: None,
         };
-        // A request that waits on the stopped clock is always ready to be polled again.
+        // With the clock stopped, a waiting request is always ready to be polled again.
         let gateway_runtime = Builder::new_current_thread()
             .event_interval(1)
             .enable_all()

@@ -1,7 +1,9 @@
-//! One partition's directory under any sequence of placements, with jobs that take time and may fail.
+//! Models one partition's directory under any sequence of assignments, with disk jobs that take
+//! time and may fail.
 //!
-//! Follows the order of the broker's `shard/directories.rs`: a job is planned from the metadata at its
-//! start, removes before it opens, and is compared with the metadata again at its end.
+//! The order is that of the broker's `shard/directories.rs`: a job is planned from the metadata at
+//! its start, removes the old log before it opens a new one, and is compared with the metadata
+//! again at its end.
 
 use ottla_invariants::Violation;
 use ottla_replication::slot::{Expectations, Placement, Remains, Removal, Removing, Retry, Slots};
@@ -42,7 +44,8 @@ fn id() -> PartitionId {
 enum Directory {
     Absent,
     InPlace,
-    /// In place, with a log that is newer than the deletion that the metadata shows.
+    /// The directory is in place, with a log that is newer than the deletion that the metadata
+    /// shows.
     Newer,
     SoftDeleted,
     Stray,
@@ -80,7 +83,8 @@ pub(super) struct Broker {
 }
 
 impl Broker {
-    /// Returns a broker after its first metadata, for each thing that recovery can have found.
+    /// Returns one initial state for each kind of directory that the broker can find at startup,
+    /// after its first metadata update.
     pub(super) fn all() -> Vec<Broker> {
         let mut hosted = Slots::default();
         let mut unopened = Slots::default();

@@ -1,4 +1,5 @@
-//! One replica with any short log, under assignments with any bounds, on a disk that may stall or fail.
+//! Models one replica that must truncate or reset its log before it leads or follows. It starts
+//! with any short log and any required offsets, on a disk that may stall or fail.
 
 use ottla_invariants::Violation;
 use ottla_replication::{
@@ -13,7 +14,8 @@ const NOW: MonotonicMs = MonotonicMs(0);
 const LOCAL: BrokerId = BrokerId(1);
 const OTHER: BrokerId = BrokerId(2);
 const END_MAX: usize = 3;
-/// The leader epoch of copied records. This cluster's own have the next one.
+/// The leader epoch of records copied by a mirror. Records written in this cluster have the next
+/// epoch.
 const COPIED: LeaderEpoch = LeaderEpoch::ZERO;
 const FIRST_EPOCH: i32 = 2;
 const LAST_EPOCH: i32 = 4;
@@ -183,7 +185,7 @@ impl Model for Broker {
         let known = self.replica.leader_epoch().map(LeaderEpoch::get);
         for epoch in known.unwrap_or(FIRST_EPOCH)..=LAST_EPOCH {
             for leader in [Some(LOCAL), Some(OTHER)] {
-                // An epoch has one leader.
+                // Each leader epoch has only one leader.
                 let led = self.led_in.map(LeaderEpoch::get) == Some(epoch);
                 if led && leader != Some(LOCAL)
                     || Some(epoch) == known
@@ -256,7 +258,8 @@ impl Model for Broker {
     }
 }
 
-/// Returns the bounds of a plain, a mirrored and a promoted partition, each with and without a bucket.
+/// Returns the bounds of a plain, a mirrored and a promoted partition, each with and without a
+/// bucket.
 fn all_bounds() -> Vec<LogBounds> {
     let mut all = Vec::new();
     for bucket_end in [0, 2].map(offset) {
@@ -267,7 +270,8 @@ fn all_bounds() -> Vec<LogBounds> {
                     last_epoch: COPIED,
                 })
             });
-            // The bucket has only records that no promotion removes.
+            // The bucket never has records beyond the consistent cut, which a promotion would
+            // remove.
             let cuts = cuts.filter(|cut| cut.is_some_and(|cut| cut.offset >= bucket_end));
             all.extend(cuts.chain([None]).map(|cut| LogBounds {
                 cut,

@@ -1,11 +1,10 @@
 //! Generates all transitions out of a state.
 //!
-//! These reductions skip only transitions that are redundant or have no effect:
-//! * A follower receives only metadata updates with a new leader epoch; it ignores the others.
-//! * An ISR proposal with a stale epoch is dropped immediately; the leader gets the new metadata
-//!   anyway.
-//! * In flush mode `ack` a follower reports only after flushing, as in `crates/broker/broker`.
-//! * A starting broker receives the latest metadata in the same transition.
+//! The search skips only transitions that are redundant or have no effect. A follower receives only
+//! metadata updates with a new leader epoch, because it ignores the others. An ISR proposal with a
+//! stale epoch is dropped immediately, because the leader gets the new metadata anyway. With fsync,
+//! a follower reports only after flushing, as in `crates/broker/broker`. A starting broker receives
+//! the latest metadata in the same transition.
 
 use ottla_invariants::Violation;
 use ottla_types::FlushMode;
@@ -85,7 +84,8 @@ impl World {
         let power_cuts = (0..=unflushed).map(|kept| Loss::Unflushed { kept });
         let other = match self.rules.bounds.mode {
             FlushMode::Fsync => Loss::Disk,
-            // In flush mode `page`, a power failure that keeps no records already covers disk loss.
+            // Without fsync, a power loss that keeps no records already covers the loss of the
+            // disk.
             FlushMode::PageCache => Loss::Nothing,
         };
         for loss in power_cuts.chain([other]) {

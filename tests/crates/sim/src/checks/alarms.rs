@@ -1,10 +1,10 @@
-//! Checks that kills, stops and power cuts need no operator and leave no alarm (guarantee
-//! `acked-records-survive`).
+//! Checks that a run with only kills, stops and power losses needs no operator and raises no alarm.
 
 use super::Checker;
 
 impl Checker<'_> {
-    /// Reports something that would call an operator, if the run has only crashes.
+    /// Reports a violation if the run has only crashes, because `what` would need an operator's
+    /// attention.
     pub(crate) fn on_alarm(&mut self, what: &str) {
         if self.params.mix.has_only_crashes() {
             self.violated(

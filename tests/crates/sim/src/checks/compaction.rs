@@ -11,8 +11,8 @@ use super::{Checker, LogChange};
 use crate::{params::Micros, state::replicas::ReplicaState};
 
 impl Checker<'_> {
-    /// Counts a node's compaction passes and log refills since the last call. Returns whether a log
-    /// was refilled.
+    /// Counts a node's compaction passes and log re-replications since the last call. Returns
+    /// whether a log was re-replicated.
     pub(super) fn count_cleaning(&mut self, node: usize) -> bool {
         let at = &self.nodes[node];
         let (Some(compaction), Some(broker)) = (&mut self.checks.compaction, &at.broker) else {
@@ -83,8 +83,8 @@ impl Checker<'_> {
             self.trace.line(self.now, || {
                 format!("broker {broker} {id} stores {count} records, {marks:?}")
             });
-            // A replica that is still catching up lacks the newer records that justify its gaps.
-            // Those are committed, so it cannot be in the ISR (guarantee `isr-completeness`).
+            // A replica that is still catching up lacks the newer records that justify its
+            // compaction gaps. Those records are committed, so the replica cannot be in the ISR.
             if touched <= seen.log_end
                 && !highest.lost_replacements
                 && let Some((statement, offset, message)) =
@@ -138,8 +138,9 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Describes a replica that is not fully compacted yet. With `max.compaction.lag.ms`, all must
-    /// get there without further writes (guarantee `compaction-keeps-latest`).
+    /// Describes a replica that is not fully compacted yet. With `max.compaction.lag.ms`, every
+    /// replica must become fully compacted without further writes (guarantee
+    /// `compaction-keeps-latest`).
     pub(crate) fn unfinished_compaction(&mut self) -> Option<String> {
         let compaction = self
             .checks
@@ -156,7 +157,7 @@ impl Checker<'_> {
             };
             let offset = compaction.uncleaned(*id, seen, until)?;
             Some(format!(
-                "broker {} {id} keeps the obsolete record at {offset} (guarantee compaction-keeps-latest)",
+                "broker {} {id} keeps the obsolete record at {offset}",
                 node + 1
             ))
         });
@@ -169,7 +170,7 @@ impl Checker<'_> {
                     .as_ref()?
                     .uncleaned(id, &whole, Micros::MAX)?;
                 Some(format!(
-                    "the bucket keeps the obsolete record at {offset} of {id} (guarantee compaction-keeps-latest)"
+                    "the bucket keeps the obsolete record at {offset} of {id}"
                 ))
             })
         })

@@ -1,4 +1,4 @@
-//! Checks that a broker leaves a failed disk alone (guarantee `disk-failure-isolation`).
+//! Checks that a broker stops using a disk that has failed (guarantee `disk-failure-isolation`).
 
 use super::Checker;
 
@@ -6,8 +6,8 @@ impl Checker<'_> {
     /// Checks that a broker never writes to a disk after it has failed (guarantee
     /// `disk-failure-isolation`).
     ///
-    /// In runs with consumer groups, only writes after the broker has detected the failure count: a
-    /// coordinator checkpoint may hit the failure first and does not report it.
+    /// In runs with consumer groups, only writes after the broker has detected the failure count,
+    /// because a coordinator checkpoint may hit the failure first and does not report it.
     pub(super) fn check_failed_disk(&mut self, node: usize) {
         let at = &self.nodes[node];
         let Some(broker) = &at.broker else { return };

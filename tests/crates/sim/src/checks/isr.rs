@@ -9,7 +9,8 @@ use super::Checker;
 use crate::state::replicas::{ReplicaState, facts_of};
 
 impl Checker<'_> {
-    /// Checks that a high watermark stands still while the ISR is below `min.insync.replicas`.
+    /// Checks that the high watermark does not advance while the ISR is below
+    /// `min.insync.replicas`.
     pub(super) fn check_min_isr(
         &mut self,
         node: usize,
@@ -23,7 +24,8 @@ impl Checker<'_> {
         // never observed here.
         let all_seen = after.partition_epoch <= before.partition_epoch + 1;
         let too_few = all_seen && before.isr.max(after.isr) < self.params.min_isr;
-        // After a restart, retention can lift an old high watermark over records that are committed already.
+        // After a restart, retention can raise an outdated high watermark past records that were
+        // already committed.
         let deleted_below = after.log_start.min(self.checks.committed.end(id));
         if same_leadership
             && too_few
@@ -38,9 +40,9 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks that the leader (guarantee `leader-completeness`) and every other ISR member
-    /// (guarantee `isr-completeness`) hold all committed records, flushed to disk in flush mode
-    /// `ack` (guarantee `acked-means-replicated`).
+    /// Checks that the leader and every other ISR member hold all committed records, and with fsync
+    /// have synced them (guarantees `leader-completeness`, `isr-completeness` and
+    /// `acked-means-replicated`).
     pub(crate) fn check_members(&mut self, id: PartitionId) {
         let image = self.controllers.image();
         let Some(record) = image.partition(id) else {
@@ -111,8 +113,8 @@ impl Checker<'_> {
         self.found(found);
     }
 
-    /// Checks that the balancer's removal of a replica leaves enough, and enough in sync (guarantee
-    /// `safe-reassignment`).
+    /// Checks that enough replicas, and enough in-sync replicas, remain when the balancer removes
+    /// one (guarantee `safe-reassignment`).
     pub(super) fn check_move(
         &mut self,
         id: PartitionId,
@@ -124,7 +126,8 @@ impl Checker<'_> {
             return;
         }
         self.trace.reach("a move of the balancer ended");
-        // A replica that stays can leave the ISR in the same command, for its own reasons.
+        // A replica that stays assigned can leave the ISR in the same command for an unrelated
+        // reason.
         let removed = before
             .isr()
             .iter()

@@ -6,7 +6,7 @@ use ottla_types::PartitionId;
 use super::Checker;
 
 impl Checker<'_> {
-    /// Checks the records of one command, and the image that they have made.
+    /// Checks the metadata records of one command, and the image that results from them.
     pub(crate) fn check_metadata(&mut self, records: &[Record], before: &Image, after: &Image) {
         if records.iter().any(|record| record.since() > after.level()) {
             self.violated(

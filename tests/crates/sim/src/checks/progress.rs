@@ -1,5 +1,5 @@
-//! Checks the cluster while a lone fault lasts (guarantees `slow-nodes-demoted`,
-//! `majority-stays-writable`), and that demotions end (guarantee `recovery-after-faults`).
+//! Checks that writes continue while a single fault lasts (guarantees `slow-nodes-demoted` and
+//! `majority-stays-writable`), and that demotions end after the faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,16 +13,18 @@ use crate::{
     sickness::Sickness,
 };
 
-/// The longest time without an acknowledgement.
+/// The longest time for which a partition may acknowledge no write during a single fault.
 const WRITES_WITHIN: Micros = 5 * SECOND;
-/// The time after which the latency is the usual one again.
+/// How long after the start of a single fault the produce latency must be back to normal.
 const USUAL_WITHIN: Micros = 10 * SECOND;
 /// The clients have found their leaders by this time of a run.
 const WARM_UP: Micros = 1_500 * MS;
-/// A mean of a few dozen writes may contain several of the slow disk jobs that every run has.
+/// The allowed increase of the mean latency. The mean of a few dozen writes may include several of
+/// the slow disk jobs that every run has.
 const NOISE: Micros = 20 * MS;
-/// The time from the end of all faults until a demoted broker counts as healthy: the median of a
-/// link covers 7 s, and a broker that was stopping restarts, perhaps with the active controller.
+/// The time from the end of all faults until a demoted broker must count as healthy. The median
+/// latency of a link covers the last 7 s, and a broker that was stopping has to restart, perhaps
+/// together with the active controller.
 const HEALTHY_WITHIN: Micros = 7 * SECOND;
 
 /// The state of the checks of `slow-nodes-demoted` and `majority-stays-writable`.
@@ -30,13 +32,14 @@ const HEALTHY_WITHIN: Micros = 7 * SECOND;
 pub(crate) struct Progress {
     /// The latencies before the first fault.
     usual: Latencies,
-    /// The nodes that have done worse than others at some time; `None` before the first fault.
+    /// The nodes that have been slower or less reachable than the others at some time, and so may
+    /// be demoted; `None` before the first fault.
     suspects: Option<BTreeSet<usize>>,
     /// The present fault, if it leaves all nodes but one healthy.
     episode: Option<Episode>,
 }
 
-/// One period in which a node is sick.
+/// One period in which a node is slow or partly unreachable.
 struct Episode {
     began: Micros,
     partitions: BTreeMap<PartitionId, Writes>,
@@ -46,7 +49,7 @@ struct Episode {
 struct Writes {
     /// The time of the latest acknowledgement, or else the start of the episode.
     acked_at: Micros,
-    /// The latencies after the time that the cluster has to react.
+    /// The latencies measured after the cluster has had time to react to the fault.
     settled: Latencies,
 }
 
@@ -146,7 +149,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks that a command demotes no healthy broker, and that a leader keeps enough members.
+    /// Checks that a command demotes no healthy broker, and leaves enough members in each ISR.
     pub(crate) fn check_demotions(&mut self, command: &Command, before: &Image, after: &Image) {
         let is_lone = self.params.mix.has(Feature::LoneFault);
         if let Command::SetDemotions { broker_id, .. } = command

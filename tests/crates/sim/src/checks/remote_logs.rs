@@ -23,7 +23,7 @@ use crate::{
 pub(crate) struct RemoteLogs {
     /// Each committed remote log, with the names of its objects.
     logs: BTreeMap<PartitionId, (RemoteLog, BTreeSet<String>)>,
-    /// The highest end that each remote log has had.
+    /// The highest end offset that each remote log has had.
     confirmed: BTreeMap<PartitionId, i64>,
     /// The listed restore points, with the names of their objects.
     points: BTreeMap<PointId, BTreeSet<String>>,
@@ -48,7 +48,8 @@ impl Checker<'_> {
     /// Returns the log start offset that clients see, given that of a local log.
     pub(crate) fn first_offset(&self, id: PartitionId, local_start: i64) -> i64 {
         let remote = self.controllers.image().remote_log(id);
-        // A quorum recovery leaves an empty pointer on the other partitions.
+        // A quorum recovery gives partitions without uploads an empty remote log, which is skipped
+        // here.
         remote
             .filter(|_| self.is_uploaded(id))
             .map_or(local_start, |log| log.start.get())
@@ -57,7 +58,8 @@ impl Checker<'_> {
     /// Checks the remote logs that a controller command has changed.
     pub(crate) fn check_remote_logs(&mut self) {
         let image = self.controllers.image();
-        // A recovered quorum may point to objects that are gone, until a leader has read the bucket.
+        // A recovered quorum may point to objects that are gone, until a leader has read the
+        // bucket.
         let logs = Vec::from_iter(
             image
                 .all_remote_logs()
@@ -349,7 +351,8 @@ impl Checker<'_> {
         whole.stored.offsets.splice(..0, offsets);
         whole.log_start = log.start.get();
         whole.batches = self.checks.committed.batches(id).to_vec();
-        // The tiers have different marks. These turn `compaction-keeps-latest` off.
+        // The two tiers have different cleaner offsets. The values set here disable the check of
+        // `compaction-keeps-latest`.
         whole.stored.marks = CleanerMarks {
             purged: Offset::MAX,
             clean: Offset::ZERO,
@@ -358,8 +361,8 @@ impl Checker<'_> {
         Some(whole)
     }
 
-    /// Checks `compaction-keeps-latest`, `deleted-keys-stay-deleted`, `no-early-expiry` across both
-    /// tiers of each compacted partition.
+    /// Checks the compaction guarantees across the remote and local segments of each compacted
+    /// partition.
     pub(crate) fn check_tiered_keys(&mut self) -> Option<()> {
         self.checks.compaction.as_ref()?;
         for id in [self.partitions, &self.transactions.output].concat() {

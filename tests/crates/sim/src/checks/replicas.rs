@@ -1,4 +1,5 @@
-//! Reads each replica that has changed, compares it with the others, and passes it to the other checks.
+//! Reads each replica that has changed, compares it with the others, and passes it to the other
+//! checks.
 
 use ottla_invariants::{check_marks, check_pair, check_replica};
 use ottla_types::PartitionId;
@@ -90,7 +91,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Notes only what faults aim at. The checks of replicas know no logs that come from elsewhere.
+    /// Records only the offsets that faults need to choose a target. The replica checks cannot
+    /// handle logs that were mirrored or restored from another cluster.
     fn note_offsets(&mut self, node: usize) {
         let at = &self.nodes[node];
         let incarnation = at.incarnation;
@@ -241,8 +243,8 @@ impl Checker<'_> {
         self.check_members(id);
     }
 
-    /// Returns whether a replica is in sync with a leader that has lost files. That leader's log is not
-    /// observed, so only its followers show what it commits.
+    /// Returns whether a replica is in sync with a leader that has lost files. The checks do not
+    /// read that leader's log, so only its followers show which records it commits.
     fn follows_damaged_leader(&self, node: usize, id: PartitionId, seen: &ReplicaState) -> bool {
         let leader = self.leader_of(id).map(|leader| &self.nodes[leader]);
         leader.is_some_and(|leader| leader.lost_files == Some(id) && leader.has_missing_records())

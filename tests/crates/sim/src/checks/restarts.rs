@@ -10,12 +10,11 @@ use crate::{
 };
 
 impl Checker<'_> {
-    /// Checks that a recovered log equals the log before the restart, except for an unflushed tail
-    /// (guarantee `crash-recovery`), and that no truncated batch has returned (guarantee
-    /// `crash-recovery`).
+    /// Checks that a recovered log equals the log before the restart, except for an unflushed tail,
+    /// and that no truncated batch has returned (guarantee `crash-recovery`).
     ///
     /// If power failed in the middle of a shard's step, the exact earlier state is unknown. Then
-    /// the committed records must still be present, without gaps (guarantee `crash-recovery`).
+    /// the committed records must still be present, without gaps.
     pub(crate) fn check_recovery(&mut self, node: usize, damaged: bool) {
         let mut found = Vec::new();
         let at = &self.nodes[node];
@@ -58,8 +57,8 @@ impl Checker<'_> {
                 || committed <= self.checks.remote.confirmed(id)
                 || self.may_rereplicate(node, id, before)
             {
-                // The interrupted step may have reset the log: for corruption, DeleteRecords, local
-                // retention or a refill.
+                // The interrupted step may have reset the log, because of corruption,
+                // DeleteRecords, local retention or re-replication.
                 0
             } else {
                 committed

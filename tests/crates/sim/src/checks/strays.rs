@@ -1,5 +1,5 @@
-//! Checks that committed records are set aside instead of destroyed (guarantee
-//! `stale-disks-detected`), and whole logs only with a cause (guarantee `no-unrequested-deletion`).
+//! Checks that committed records are kept as strays instead of being destroyed (guarantee
+//! `stale-disks-detected`), and that a whole log becomes a stray only if a fault explains it.
 
 use std::path::Path;
 
@@ -63,7 +63,8 @@ impl Checker<'_> {
 
     fn check_set_aside(&mut self) {
         for (id, expected) in std::mem::take(&mut self.checks.losses.set_aside) {
-            // A replica that was replaced while it was down makes its stray only when it returns.
+            // A replica that was reassigned while its broker was down becomes a stray only when the
+            // broker returns.
             if self.has_former_replica_with_log(id) {
                 self.checks.losses.set_aside.insert(id, expected);
                 continue;
@@ -99,7 +100,7 @@ impl Checker<'_> {
             for path in disk.paths() {
                 let name = path.to_string_lossy();
                 if name.contains("-stray/") && name.ends_with(".log") {
-                    // The batches before a torn one count.
+                    // Ignore the error for a torn batch: the batches before it still count.
                     let _ =
                         batch_facts(&disk.files.content(&path).unwrap_or_default(), &mut batches);
                 }

@@ -117,9 +117,9 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Checks a replica's last stable offset (guarantee `read-committed-isolation`), and its
-    /// aborted transaction index whenever the log was recovered, truncated or compacted, or the
-    /// replica has taken over as leader (guarantee `read-committed-isolation`).
+    /// Checks a replica's last stable offset. Also checks its aborted transaction index whenever
+    /// the log was recovered, truncated or compacted, or the replica has become the leader
+    /// (guarantee `read-committed-isolation`).
     pub(super) fn check_transactions(
         &mut self,
         node: usize,

@@ -22,7 +22,8 @@ use crate::{
 const ROUND_INTERVAL: Micros = 250 * MS;
 
 impl World {
-    /// Passes the brokers' usage to the balancer, and commits what it decides, if a round is due.
+    /// If a balancer round is due, passes the brokers' disk usage to the balancer and commits its
+    /// decisions.
     pub(crate) fn run_balancer(&mut self) {
         let Some(since) = self.controllers.active else {
             return;
@@ -109,7 +110,8 @@ impl World {
         })
     }
 
-    /// Responds to a broker's calls of the balancer, or fails them if it cannot reach one.
+    /// Answers a broker's queries to the balancer for replica sizes, or fails them if the broker
+    /// cannot reach the active controller.
     pub(crate) fn answer_size_queries(&mut self, node: usize) {
         let queries = self.nodes[node]
             .controller_client
@@ -134,7 +136,7 @@ impl World {
         }
     }
 
-    /// Clears a flag if any broker has it, and otherwise sets it for this one.
+    /// Clears `flag` if any broker has it, and otherwise sets it on this node's broker.
     pub(crate) fn toggle_flag(&mut self, node: usize, flag: BrokerFlag) -> Option<()> {
         let flagged = self.broker_with(flag);
         let broker_id = flagged.unwrap_or(self.nodes[node].id);
@@ -167,7 +169,8 @@ impl World {
     }
 
     fn request(&mut self, command: BalanceCommand) -> Option<()> {
-        // With a deleted topic, the controller would let too few brokers stay for its successor.
+        // While the clients' topic is deleted, the controller would allow decommissions that leave
+        // too few brokers to recreate it.
         if !self.has_topic() && !self.faults.ended {
             return None;
         }

@@ -1,7 +1,7 @@
 //! The simulated object store, which delays, fails, loses and reorders requests.
 //!
-//! Runs with a bucket tier the clients' topic, and some of them also run backup rounds. The
-//! uploads, the rounds, the collector and the read cache are production code.
+//! In runs with a bucket, the clients' topic is tiered, and some of those runs also make backups.
+//! The uploads, the backups, the garbage collection and the read cache are production code.
 
 use std::collections::BTreeMap;
 
@@ -58,8 +58,8 @@ impl World {
         }
     }
 
-    /// Deletes the heartbeats of the lost controllers, as the health check asks the operator to
-    /// (guarantee `consistent-restore`).
+    /// Deletes the lost controllers' heartbeat objects from the bucket, as the health check tells
+    /// the operator to after a quorum recovery.
     fn accept_recovered_quorum(&mut self) {
         let image = self.controllers.image();
         if image.quorum.recoveries.is_empty() {
@@ -77,7 +77,8 @@ impl World {
             });
     }
 
-    /// Schedules the effect of a request and its reply. The effect outlives its broker.
+    /// Schedules the effect of an object store request, and its response. The request takes effect
+    /// even if its broker has crashed meanwhile.
     fn send_to_store(&mut self, node: usize, request: Request) -> Option<()> {
         if self.faults.ended {
             self.accept_recovered_quorum();
@@ -134,7 +135,7 @@ impl World {
                 request.effect.now_or_never();
                 world.objects.store.contents.lock().fault = Fault::None;
                 match operation {
-                    // Restores check the objects there.
+                    // In runs with several clusters, the restores check the objects instead.
                     _ if world.params.mix.has_recovery() => {}
                     "put" => drop(world.checker().check_point(&name)),
                     "delete" => world.checker().check_deletion(),

@@ -1,7 +1,8 @@
 //! The controller quorum, simulated as one ideal log.
 //!
-//! Only `quorum.rs` loses committed entries. A failover loses broker sessions and may lose in-flight
-//! commands and responses. The metadata state machine and broker fencing are production code.
+//! Only `quorum.rs` loses committed entries. A failover loses broker sessions and may lose
+//! in-flight commands and responses. The metadata state machine and broker fencing are production
+//! code.
 
 use std::{
     sync::Arc,

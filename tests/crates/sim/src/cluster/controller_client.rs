@@ -1,4 +1,4 @@
-//! The simulated transport of a broker's controller link: registration, heartbeats, ISR proposals
+//! The simulated transport of a broker's controller client: registration, heartbeats, ISR proposals
 //! and reports.
 
 use std::sync::mpsc;

@@ -7,8 +7,8 @@ use crate::{
     world::World,
 };
 
-/// Minimum reboot time, longer than a broker session. In flush mode `page` the controller relies on
-/// fencing a broker that lost power before it returns (guarantee `leader-completeness`).
+/// Minimum reboot time, longer than a broker session. Without fsync, the controller relies on
+/// fencing a broker that lost power before that broker returns (guarantee `leader-completeness`).
 const BOOT: Micros = 2_100 * MS;
 
 /// The way a broker process crashes.

@@ -68,8 +68,8 @@ impl Handler {
         })
     }
 
-    /// Returns a leader epoch of the output topic, which an undelete raises. Fails while this broker
-    /// knows no such topic.
+    /// Returns a leader epoch of the output topic. An undelete raises that epoch. Fails while this
+    /// broker does not know the topic.
     pub(crate) async fn output_epoch(&self) -> Result<LeaderEpoch, Failure> {
         let node = self.node;
         let look_up = move |world: &mut World| {

@@ -23,7 +23,7 @@ use crate::{
     world::World,
 };
 
-/// For how long the client of a mirror repeats a request.
+/// For how long a mirror's Kafka client retries a request.
 const CLIENT_TIMEOUT: Micros = 5 * SECOND;
 
 impl World {
@@ -82,7 +82,8 @@ impl World {
 }
 
 impl Sim {
-    /// Repeats a request to a partition's leader until it succeeds, fails fatally, or `limit` has passed.
+    /// Repeats a request to a partition's leader until it succeeds, fails fatally, or `limit` has
+    /// passed.
     pub(crate) async fn on_leader<T: 'static>(
         &self,
         partition: &TopicPartition,
@@ -156,7 +157,8 @@ async fn fetch(
     limits: FetchLimits,
 ) -> Option<FetchedLogs> {
     let (broker, _) = handler.broker().await.ok()?;
-    // Small responses make a backlog last, and let partitions advance at different rates.
+    // Small fetch responses make the mirror lag for longer, and let partitions advance at different
+    // rates.
     let (max_bytes, link) = handler
         .sim
         .with(|world| (256 << world.rng.below(7), world.source_link))
@@ -216,9 +218,9 @@ impl Handler {
     }
 }
 
-/// Returns `None` if the records cannot be read, or one is `corrupt`. A broker trusts the cached part of
-/// its active segment (guarantee `corruption-detected`), but no page cache hides a bit flip on the
-/// disk here.
+/// Returns the bytes of fetched records, or `None` if they cannot be read or include a `corrupt`
+/// batch. A real broker does not verify the cached part of its active segment, but the simulator
+/// has no page cache that would hide a bit flip on the disk.
 pub(crate) fn bytes_of(records: FetchedRecords, corrupt: &[Vec<u8>]) -> Option<Bytes> {
     let bytes = match records {
         FetchedRecords::Empty => Bytes::new(),

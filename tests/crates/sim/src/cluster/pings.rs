@@ -1,4 +1,4 @@
-//! Carries the pings with which brokers measure their links (ADR 58).
+//! Simulates the pings with which brokers measure the latency to each other (ADR 58).
 
 use ottla_broker::driven::Ping;
 use ottla_types::BrokerEpoch;
@@ -78,7 +78,7 @@ impl World {
             return self.after(caller, RETRANSMISSION, |world| world.ping_returns(probe));
         }
         let _ = probe.ping.reply.send(());
-        // The gauge reads the clock when its task runs.
+        // The latency gauge reads the clock when its task runs, so the task must run now.
         if let Some(broker) = &mut self.nodes[probe.caller].broker {
             broker.poll_tasks();
         }

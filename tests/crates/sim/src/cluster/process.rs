@@ -67,7 +67,7 @@ impl World {
             .get(&job)
             .map_or(0, |(job, began)| began + at.delay_of(job));
         if self.now < until {
-            // The fault may end earlier.
+            // Wait at most 100 ms at a time, because the fault may end earlier than planned.
             let wait = (until - self.now).min(100 * MS);
             return self.node_later(node, wait, NodeEvent::Disk { job });
         }
@@ -151,7 +151,8 @@ impl World {
             {
                 self.cut_power_during_sync(node, number, fault);
             } else {
-                // Shards overlap their syncs only if these are steady and take 2 ms or more.
+                // A shard runs several syncs at once only if their durations are steady and at
+                // least 2 ms.
                 self.node_later(node, 4 * MS, done);
             }
             self.nodes[node].jobs.insert(number, (job, self.now));
@@ -200,7 +201,8 @@ impl World {
                 });
                 if damaged == 0 {
                     let at = &mut self.nodes[node];
-                    // Keep tracking corruption that recovery did not read; the broker may find it later.
+                    // Keep tracking corruption that recovery did not read; the broker may find it
+                    // later.
                     let corrupt = &at.corrupt;
                     let is_corrupt = |id: &PartitionId| corrupt.iter().any(|bad| bad.id == *id);
                     at.had_corruption.retain(is_corrupt);

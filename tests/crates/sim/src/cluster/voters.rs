@@ -1,7 +1,8 @@
-//! Controllers that run on the nodes of the first three brokers.
+//! Simulates controllers that run on the nodes of the first three brokers.
 //!
-//! The log stays ideal. But the active controller shares the links, pauses and first disk of its
-//! node, it commits only together with another voter, and it is replaced if it reaches none.
+//! The metadata log itself is still ideal. But the active controller shares the network links,
+//! pauses and first disk of its node, commits only together with another voter, and is replaced if
+//! it reaches no other voter.
 
 use ottla_metadata::sessions::ControllerNode;
 
@@ -13,10 +14,11 @@ use crate::{
 };
 
 pub(crate) const VOTERS: usize = 3;
-/// This and the next two are the defaults of the production controller.
+/// For how long the voters keep a leader from which they hear nothing. `LEASE`, `STALL_MAX` and
+/// `FAST_ELECTION` are the defaults of the production controller.
 const LEASE: Micros = 300 * MS;
 const ELECTION_JITTER: Micros = 150 * MS;
-/// For how long a leader whose disk hangs keeps its role.
+/// For how long the quorum's leader keeps its role while its disk hangs.
 const STALL_MAX: Micros = 2 * SECOND;
 /// The longest election after a handover, or after the leader's process has ended.
 const FAST_ELECTION: Micros = 40 * MS;
@@ -79,7 +81,8 @@ impl World {
         }
     }
 
-    /// Hands over the active controller's role if its sessions call for that and a voter is fit.
+    /// Hands the active controller's role to another voter, if its broker sessions call for that
+    /// and a healthy voter exists.
     pub(crate) fn resign_if_due(&mut self) {
         let (Some(leader), now) = (self.active_voter(), self.instant()) else {
             return;
@@ -128,7 +131,8 @@ impl World {
         });
     }
 
-    /// Returns whether no fault holds up an entry that the active controller proposed at this time.
+    /// Returns whether an entry that the active controller proposed at this time has reached a
+    /// majority despite the faults.
     pub(crate) fn is_replicated(&self, proposed_at: Micros) -> bool {
         self.net.controller_node.is_none_or(|leader| {
             self.commit_time(leader)
@@ -162,7 +166,8 @@ impl World {
         (at.broker.is_some() || at.incarnation == 0) && !at.paused
     }
 
-    /// Returns what faults add to a commit of this leader, or `None` if it reaches no majority.
+    /// Returns the delay that faults add to a commit of this leader, or `None` if it reaches no
+    /// majority.
     fn commit_time(&self, leader: usize) -> Option<Micros> {
         if self.voters() == 1 {
             return self

@@ -1,4 +1,4 @@
-//! Crashes all nodes, and keeps one away. The others must serve without it (guarantee
+//! Crashes all nodes, and keeps one of them down. The others must serve without it (guarantee
 //! `majority-stays-writable`).
 
 use ottla_metadata::PartitionRecord;
@@ -15,8 +15,8 @@ use crate::{
 const SERVING_AFTER: Micros = 9 * SECOND;
 
 impl World {
-    /// Crashes all nodes of a converged cluster at once, and keeps one away for a while. Returns
-    /// false if the run has no such phase, or has had it.
+    /// Crashes all nodes of a converged cluster at once, and keeps one of them down for a while.
+    /// Returns false if the run has no such phase, or has already had it.
     pub(crate) fn begin_absence(&mut self) -> bool {
         let is_due = self.params.mix.has(Feature::CrashesOnly) && self.params.replicas > 1;
         if !is_due || std::mem::replace(&mut self.checks.losses.has_had_absence, true) {
@@ -24,7 +24,7 @@ impl World {
         }
         let absent = self.rng.index(self.nodes.len());
         let how = [End::Kill, End::PowerCut][self.rng.index(2)];
-        // Controllers on other machines notice a power cut only when heartbeats are overdue.
+        // Controllers on other machines notice a power loss only when heartbeats are overdue.
         let is_noticed_late = how == End::PowerCut && !self.params.mix.has(Feature::Combined);
         let boot = if is_noticed_late {
             self.params.session_timeout

@@ -1,5 +1,5 @@
-//! Injects bit flips into record batches below the recovery point (guarantees
-//! `corruption-detected`, `crash-recovery`).
+//! Injects bit flips into record batches below the recovery point (guarantee
+//! `corruption-detected`).
 //!
 //! The corruption is undone while invariant checks read the log, so only the broker's own reads can
 //! detect it.

@@ -9,7 +9,8 @@ use crate::{
     world::World,
 };
 
-/// The ends of the names of files that a broker can do without (guarantee `crash-recovery`).
+/// The name suffixes of the files that a broker can rebuild from its log (guarantee
+/// `crash-recovery`).
 const DERIVED_FILES: [&str; 6] = [
     ".index",
     ".timeindex",
@@ -24,12 +25,14 @@ const TEXT_CHECKPOINTS: [&str; 2] = [
 ];
 
 impl World {
-    /// Returns the disk that a fault hits. It is the same one when the fault heals.
+    /// Returns the disk that a fault hits. The result is the same when the fault begins and when it
+    /// ends.
     pub(super) fn disk_of(&mut self, fault: Fault, node: usize) -> &mut Disk {
         &mut self.nodes[node].disks[Rng::new(!fault.choice).index(self.params.disks)]
     }
 
-    /// Returns the nodes whose disk a fault fills. Replicas grow alike, so it is often all of them.
+    /// Returns the nodes whose disk a fault fills. Replicas grow at the same rate in practice, so
+    /// the fault often fills the disks of all nodes.
     pub(super) fn filled_nodes(&self, fault: Fault, node: usize) -> std::ops::Range<usize> {
         if fault.choice % 5 < 2 {
             0..self.nodes.len()
@@ -38,7 +41,8 @@ impl World {
         }
     }
 
-    /// Injects a fault that loses durable data, unless the cluster need not survive that now.
+    /// Injects a fault that loses durable data, unless no guarantee covers such a loss in the
+    /// cluster's present state.
     pub(super) fn damage(&mut self, fault: Fault, node: usize, rng: &mut Rng) -> Option<()> {
         if !self.may_damage_disk(node) {
             return None;
@@ -130,7 +134,8 @@ impl World {
                 .and_then(|broker| broker.controller_client().broker_epoch());
             if full && node.degraded && own.is_some() && own == registered {
                 node.degraded = degraded;
-                // A log that was deleted or moved is never repaired, and may not have been opened yet.
+                // A log that was deleted or moved is never repaired, and may not have been opened
+                // yet.
                 let is_here = |id| image.partitions_of(node.id).any(|(held, _)| held == id);
                 node.lost_files.take_if(|id| !degraded && is_here(*id));
             }
@@ -161,7 +166,8 @@ impl World {
         }
         let files = &disks[number].files;
         let paths = disks[number].paths();
-        // One file of each of several kinds, because most files are indexes.
+        // Damage one file of each kind. A uniform choice would mostly hit indexes, which are the
+        // majority.
         for suffix in DERIVED_FILES.iter().chain(&TEXT_CHECKPOINTS) {
             let of_kind = Vec::from_iter(
                 paths
@@ -172,7 +178,7 @@ impl World {
                 continue;
             };
             files.corrupt(path, |bytes| {
-                // No checksum would show a changed digit.
+                // Text checkpoints have no checksum, so a changed digit could not be detected.
                 let at = if TEXT_CHECKPOINTS.contains(suffix) {
                     0
                 } else {

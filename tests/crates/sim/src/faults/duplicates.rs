@@ -1,4 +1,5 @@
-//! The operator of a broker that refuses to start with two copies of a partition (ADR 47).
+//! Simulates the operator who repairs a broker that refuses to start because two of its disks have
+//! a copy of one partition (ADR 47).
 
 use ottla_types::PartitionId;
 

@@ -1,5 +1,5 @@
-//! Mistakes about which process and which directory is a broker: all brokers start without their
-//! volumes (guarantee `leader-completeness`), and a copy of a running broker is started (guarantee
+//! Simulates mistakes about a broker's identity: all brokers start without their volumes (guarantee
+//! `leader-completeness`), or a clone of a running broker is started (guarantee
 //! `unique-node-identity`).
 
 use std::{collections::BTreeSet, mem::replace};
@@ -26,7 +26,8 @@ impl World {
         {
             return None;
         }
-        // A partition that is first filled on the empty directories would lose all its replicas with them.
+        // A partition whose first records were written to the empty directories would lose all its
+        // replicas when the real directories return.
         let image = self.controllers.image();
         if self.params.mix.has(Recovery::RestoreTopic)
             || !image.mirrors.is_empty()
@@ -58,7 +59,8 @@ impl World {
         }
     }
 
-    /// Returns whether the controller may still take the empty directories of a broker for its own.
+    /// Returns whether the controller may still mistake a broker's empty directories for its real
+    /// ones.
     pub(crate) fn may_be_registered_unmounted(&self) -> bool {
         self.params.mix.has(FaultKind::Unmount)
             && self.nodes.iter().any(|node| {

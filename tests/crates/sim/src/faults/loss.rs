@@ -1,8 +1,8 @@
-//! Tracks the data loss that flush mode `page` permits.
+//! Tracks the data loss that is permitted without fsync.
 //!
-//! Unflushed records are lost if every replica holding them loses power (guarantee
-//! `acked-records-survive`). The replica with the longest log is then elected (guarantee
-//! `leader-completeness`), and the checkers forget all records past its end.
+//! Unflushed records are lost if every replica holding them loses power. The replica with the
+//! longest log is then elected (guarantee `leader-completeness`), and the checkers forget all
+//! records past its end.
 
 use ottla_metadata::PartitionRecord;
 use ottla_types::PartitionId;
@@ -107,7 +107,8 @@ impl World {
             .seen
             .get(&(leader, id))
             .map_or(0, |seen| seen.log_end);
-        // A leader that has less than the bucket continues at the bucket's end.
+        // A leader whose log ends before the uploaded records do continues at the bucket's end
+        // offset.
         let remote = self.controllers.image().remote_log(id);
         let end = end.max(remote.map_or(0, |log| log.end.get()));
         let kept = self

@@ -50,7 +50,7 @@ impl World {
         Some(())
     }
 
-    /// Restarts a broker with a wrong wall clock. It is the same broker throughout a run.
+    /// Restarts a broker with a wrong wall clock. Only one broker gets a wrong clock during a run.
     pub(crate) fn restart_with_wrong_clock(&mut self, node: usize, lasts: Micros, rng: &mut Rng) {
         let earlier = self.nodes.iter().position(|node| node.keeps_wrong_clock);
         let node = earlier.unwrap_or(node);

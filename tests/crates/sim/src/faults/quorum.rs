@@ -1,8 +1,8 @@
-//! Loses the controller majority, and recovers the quorum from a survivor that lags (guarantee
-//! `safe-quorum-recovery`).
+//! Loses the controller majority, and recovers the quorum from a surviving controller that lags
+//! (guarantee `safe-quorum-recovery`).
 //!
-//! The checks forget nothing, so the recovered metadata must reissue no epoch or producer id, and
-//! elect only leaders with all committed records.
+//! The checks keep all their knowledge across the recovery. So the recovered metadata must not
+//! reuse an epoch or producer id, and must elect only leaders with all committed records.
 
 use uuid::Uuid;
 
@@ -21,7 +21,8 @@ impl World {
         Some(())
     }
 
-    /// Lets the survivor catch up if it would miss a change whose loss the checks cannot follow.
+    /// Lets the surviving controller catch up if it would otherwise miss a change whose loss the
+    /// checks cannot model.
     pub(crate) fn update_survivor(&mut self) {
         if self
             .controllers
@@ -46,7 +47,8 @@ impl World {
         let knows_deletions = image
             .all_remote_logs()
             .all(|(id, log)| older.remote_log(id).unwrap_or_default().start == log.start);
-        // No operator imports strays there, or repeats the commands of a mirror.
+        // In runs with several clusters, no operator imports strays or repeats a mirror's commands,
+        // so the surviving controller must know the whole setup.
         let knows_setup = !self.params.mix.has_recovery()
             || (older.topic_ids == image.topic_ids && older.mirrors == image.mirrors);
         is_in_place
@@ -100,7 +102,7 @@ impl World {
         }
     }
 
-    /// Ends a broker that has seen more metadata than the survivor (guarantee
+    /// Ends a broker that has seen newer metadata than the recovered quorum has (guarantee
     /// `safe-quorum-recovery`). Returns whether it did.
     pub(crate) fn exit_if_ahead(&mut self, node: usize) -> bool {
         let Some(broker) = &self.nodes[node].broker else {

@@ -1,5 +1,5 @@
-//! A broker's disks are copied, and later replaced by that copy while the whole cluster is down. The
-//! restored broker returns first, so it would lead if nothing stopped it (guarantees
+//! A broker's disks are copied, and later replaced by that copy while the whole cluster is down.
+//! The restored broker returns first, so it would lead if nothing stopped it (guarantees
 //! `stale-disks-detected`, `safe-truncation`).
 
 use crate::{
@@ -12,7 +12,8 @@ use crate::{
 };
 
 impl World {
-    /// Copies the disks of a running broker. After a backup, but not a snapshot, the broker restarts.
+    /// Copies the disks of a running broker. After a backup, but not a snapshot, the broker
+    /// restarts.
     pub(crate) fn back_up(&mut self, node: usize, kind: FaultKind, rng: &mut Rng) -> Option<()> {
         let at = &self.nodes[node];
         if at.degraded || self.faults.backup.is_some() {

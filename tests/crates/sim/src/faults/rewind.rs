@@ -1,9 +1,10 @@
-//! Shortens the log of any stopped replica, even the last in-sync one, so that it may leave no trace.
+//! Rewinds a log: shortens the log of any stopped replica, even the last in-sync one, possibly in a
+//! way that its broker cannot detect.
 //!
-//! That replica may lead and serve clients until another one objects. Each election until the ISR
-//! is full again may therefore take committed batches out of the partition. If any replica still
-//! held such a batch, it must by then be back in the log or in a stray (guarantee
-//! `stale-disks-detected`).
+//! The rewound replica may lead and serve clients until a follower with a longer log reports it.
+//! Each election until the ISR is full again may therefore remove committed batches from the
+//! partition. If any replica still held such a batch, the batch must by then be back in the log or
+//! in a stray (guarantee `stale-disks-detected`).
 
 use ottla_invariants::BatchFacts;
 use ottla_metadata::{Command, ElectLeaders, ElectionKind, PartitionRecord};
@@ -50,8 +51,8 @@ impl World {
         })
     }
 
-    /// Takes a broker down, usually after all others, and lets `shorten` change its disks. That
-    /// returns the partitions that it has changed.
+    /// Takes a broker down, usually after all others, and lets `shorten` change its disks.
+    /// `shorten` returns the partitions that it has changed.
     pub(crate) fn rewind(
         &mut self,
         node: usize,
@@ -80,7 +81,8 @@ impl World {
         Some(())
     }
 
-    /// Tells the checks that a stopped replica may have lost committed records without a trace.
+    /// Tells the checks that a stopped replica may have lost committed records, undetectably for
+    /// its broker.
     pub(crate) fn note_rewound(&mut self, node: usize, id: PartitionId) {
         if let Some(record) = self.controllers.image().partition(id)
             && record.leader() == Some(self.nodes[node].id)
@@ -98,7 +100,8 @@ impl World {
         self.has_topic() && !self.has_degraded_node() && !self.faults.ended
     }
 
-    /// Takes the committed batches that the new leader of a rewound partition lacks out of the checks.
+    /// Makes the checks stop expecting the committed batches that the new leader of a rewound
+    /// partition lacks.
     pub(crate) fn on_rewound_election(&mut self, id: PartitionId, leader: usize, epoch: i32) {
         let holds = |node: usize, batch: &BatchFacts| {
             self.checks
@@ -106,13 +109,14 @@ impl World {
                 .get(&(node, id))
                 .is_some_and(|seen| seen.holds(batch))
         };
-        // A leader that has less than the bucket continues at the bucket's end.
+        // A leader whose log ends before the uploaded records do continues at the bucket's end
+        // offset.
         let uploaded = self
             .controllers
             .image()
             .remote_log(id)
             .map_or(0, |log| log.end.get());
-        // Any other replaces what the bucket has at its offsets.
+        // A leader with a longer log replaces the uploaded records at its offsets.
         let local = self
             .checks
             .seen
@@ -141,17 +145,20 @@ impl World {
         self.forget_from(id, end, leader, epoch);
     }
 
-    /// Like [`World::elect_as_operator`] in a run whose operator also stops brokers and creates topics.
+    /// Like [`World::elect_as_operator`] in a run whose operator also stops brokers and creates
+    /// topics.
     pub(crate) fn elect_in_calm_cluster(&mut self) {
         let image = self.controllers.image();
         let is_up = self.nodes.iter().all(|node| !node.starting)
             && image.live_brokers().count() == image.brokers.len();
         let mix = &self.params.mix;
-        // A recovered quorum waits for every directory that its survivor saw in use (guarantee
-        // `safe-quorum-recovery`). One that stood in for an unmounted disk never returns.
+        // A recovered quorum waits for every log directory that the surviving controller saw in use
+        // (guarantee `safe-quorum-recovery`). An empty directory that temporarily replaced an
+        // unmounted disk never returns.
         let was_recovered = mix.has(FaultKind::RecoverQuorum);
         let all = mix.loses_records() || (was_recovered && mix.has(FaultKind::Unmount));
-        // Nor can it tell a broker's first start in a restored cluster from one on a wrong disk.
+        // A recovered quorum also cannot tell a broker's first start in a restored cluster from a
+        // start on the wrong disk.
         let is_on_new_disks = |record: &PartitionRecord| {
             was_recovered
                 && image.restored.is_some()
@@ -166,17 +173,18 @@ impl World {
         }
     }
 
-    /// Returns whether a partition is left to an operator although no log was tampered with.
+    /// Returns whether a partition needs an operator's election by design, although no log was
+    /// tampered with.
     fn waits_by_design(&self, id: PartitionId, record: &PartitionRecord) -> bool {
         let lacks_disk = |broker: &BrokerId| record.is_offline_on(*broker);
         let mut complete = record.isr().iter().chain(record.elr().iter());
-        // A disk that failed or was replaced before a log was created looks like one that has lost it
-        // (guarantees `stale-disks-detected`, `leader-completeness`).
+        // A disk that failed or was replaced before a log was created looks like one that has lost
+        // it (guarantees `stale-disks-detected`, `leader-completeness`).
         let is_disk_gone =
             record.replicas().iter().any(lacks_disk) || !record.absent_logs().is_empty();
         let was_never_created = self.checks.committed.end(id) == 0 && is_disk_gone;
-        // An undelete trusts no log that a power loss may have shortened meanwhile (guarantee
-        // `complete-undelete`).
+        // An undelete does not trust a log that a power loss may have shortened while its topic was
+        // deleted (guarantee `complete-undelete`).
         let may_be_shortened = self.params.mix.loses_unflushed()
             && self.checks.losses.undeleted_offline.get(&id) == Some(&record.leader_epoch())
             && record.last_known_elr().is_empty();

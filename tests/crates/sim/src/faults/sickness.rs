@@ -1,4 +1,4 @@
-//! Makes nodes slow or half-connected, and heals them.
+//! Injects and ends the faults that make nodes slow or partly unreachable.
 
 use crate::{
     net::Place,
@@ -8,7 +8,8 @@ use crate::{
 };
 
 impl World {
-    /// Returns `None` if the fault needs a running process and there is none.
+    /// Makes a node slow or partly unreachable. Returns `None` if the fault needs a running process
+    /// and there is none.
     pub(super) fn sicken(&mut self, number: usize, sickness: &Sickness) -> Option<()> {
         match *sickness {
             Sickness::Disks {

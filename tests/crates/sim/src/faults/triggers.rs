@@ -15,7 +15,8 @@ use crate::{
 };
 
 impl World {
-    /// Checks the replicas of a node whose broker has run, and reacts to what it has done.
+    /// Checks the replicas of a node whose broker has just run, and injects any fault that waits
+    /// for the changes found.
     pub(crate) fn observe(&mut self, node: usize) -> Vec<LogChange> {
         let mut changes = Vec::new();
         self.without_corruption(node, |world| {
@@ -44,7 +45,8 @@ impl World {
             return;
         };
         self.trace.reach(kind.name());
-        // Without delay, because the next flush or frame ends the state that the fault aims at.
+        // Inject the fault without delay, because the next flush or replication message ends the
+        // state that the fault targets.
         self.after(Place::Controllers, 0, move |world| match kind {
             FaultKind::PowerCutAfterTruncation => world.end(node, End::PowerCut, fault.lasts / 2),
             FaultKind::PowerCutAfterRoll => world.end(node, End::PowerCut, fault.lasts / 8),
@@ -105,7 +107,8 @@ impl World {
         self.nodes.iter().position(|node| node.id == joining)
     }
 
-    /// Holds up a sync, so that later ones overtake it, and then cuts the power.
+    /// Blocks one sync so that later syncs complete before it, and then makes the machine lose
+    /// power.
     pub(crate) fn cut_power_during_sync(&mut self, node: usize, job: u64, fault: Fault) {
         self.after(Place::Controllers, 100 * MS, move |world| {
             if world.faults.ended {
@@ -116,8 +119,8 @@ impl World {
         });
     }
 
-    /// Sometimes cuts the power right after a segment swap, when only some of its renames may be
-    /// durable.
+    /// Sometimes makes the machine lose power right after a segment swap, when only some of the
+    /// swap's renames may be durable.
     pub(crate) fn crash_in_swap(&mut self, node: usize) {
         let Some(keys) = &mut self.clients.keys else {
             return;

@@ -9,7 +9,7 @@ pub enum Factor {
     Feature(Feature),
     /// Occurs at the times in the fault plan.
     Fault(FaultKind),
-    /// Makes the run one of several clusters, which an operator moves the applications between.
+    /// Gives the run several clusters, between which an operator moves the applications.
     Recovery(Recovery),
 }
 
@@ -37,7 +37,7 @@ macro_rules! catalogue {
 catalogue! {
     /// A setting, a workload or a property of the environment.
     Feature:
-    /// Topics acknowledge before the fsync.
+    /// Topics acknowledge records without waiting for fsync.
     PageMode = "page-mode",
     /// `min.insync.replicas` is 1 instead of 2.
     MinIsrOne = "min-isr-one",
@@ -69,7 +69,8 @@ catalogue! {
     Backups = "backups",
     /// Each broker has two or three log directories.
     SeveralDisks = "several-disks",
-    /// The balancer's delays are short enough that it repairs and levels within a run.
+    /// The balancer's delays are short enough that it re-replicates and balances the load within a
+    /// run.
     EagerBalancer = "eager-balancer",
     /// A partition remembers only a few producers.
     ProducerLimit = "producer-limit",
@@ -92,7 +93,8 @@ catalogue! {
     OneReplica = "one-replica",
     /// All topics have two replicas.
     TwoReplicas = "two-replicas",
-    /// The only faults are kills, stops and power cuts, and at the end one node stays away for a while.
+    /// The only faults are kills, stops and power losses, and at the end one node stays down for a
+    /// while.
     CrashesOnly = "crashes-only",
 }
 
@@ -107,35 +109,36 @@ catalogue! {
     KillOthers = "kill-others",
     /// Stops a broker gracefully.
     Stop = "stop",
-    /// Stops or kills the next broker that empties a log to refill it.
+    /// Stops or kills the next broker that empties a log to re-replicate it.
     StopAfterReset = "stop-after-reset",
-    /// Cuts a machine's power, at once or while later syncs overtake a slow one.
+    /// Makes a machine lose power, either at once or while later syncs overtake a slow one.
     PowerCut = "power-cut",
-    /// Cuts the power of all machines.
+    /// Makes all machines lose power.
     PowerCutAll = "power-cut-all",
-    /// Cuts the power between two file operations.
+    /// Makes a machine lose power between two file operations.
     PowerCutInCall = "power-cut-in-call",
-    /// Cuts the power of the next broker that truncates a log.
+    /// Makes the next broker that truncates a log lose power.
     PowerCutAfterTruncation = "power-cut-after-truncation",
-    /// Cuts the power of the next broker that has synced the first record of a new segment.
+    /// Makes the next broker that has synced the first record of a new segment lose power.
     PowerCutAfterRoll = "power-cut-after-roll",
     /// Pauses a broker, as SIGSTOP does.
     Pause = "pause",
-    /// Cuts a broker off from all nodes.
+    /// Isolates a broker from all nodes.
     Isolate = "isolate",
-    /// Cuts a broker off from the controllers.
+    /// Isolates a broker from the controllers.
     IsolateFromController = "isolate-from-controller",
-    /// Cuts the link between two brokers.
+    /// Drops all packets between two brokers.
     CutPair = "cut-pair",
-    /// Cuts one direction of a link.
+    /// Drops the packets in one direction between two nodes.
     CutOneWay = "cut-one-way",
-    /// Cuts any of the 64 sets of directions between three nodes.
+    /// Applies one of the 64 combinations of one-way network partitions between three nodes.
     CutThree = "cut-three",
-    /// The same for the connections that are opened in those directions, as a firewall does.
+    /// Blocks new connections in one of the 64 combinations of directions between three nodes, as a
+    /// firewall does.
     BlockCalls = "block-calls",
     /// Delays one link, or all links of a node.
     SlowLinks = "slow-links",
-    /// Cuts a broker off from the clients.
+    /// Isolates a broker from the clients.
     CutClients = "cut-clients",
     /// Makes the object store unreachable for one broker, or for all.
     CutBucket = "cut-bucket",
@@ -210,7 +213,8 @@ catalogue! {
 }
 
 catalogue! {
-    /// A way to get data from another cluster or from a backup, or an obstacle to that.
+    /// A procedure that gets data from another cluster or from a backup, or a complication of such
+    /// a procedure.
     Recovery:
     /// Mirrors the cluster, stops the applications and promotes the copy.
     PlannedPromotion = "planned-promotion",
@@ -220,15 +224,15 @@ catalogue! {
     RestoreCluster = "restore-cluster",
     /// Restores a topic beside the original.
     RestoreTopic = "restore-topic",
-    /// Restores a standby from its own backup before it is promoted.
+    /// Restores a mirror cluster from its own backup before it is promoted.
     RestoreStandby = "restore-standby",
-    /// Pauses a mirror, or cuts it off from its source.
+    /// Pauses a mirror, or isolates it from its source.
     Backlog = "backlog",
     /// Adds a topic to the selection of a mirror.
     SelectTopic = "select-topic",
     /// The source recreates a topic, or refuses the mirror's fetches of one.
     StuckTopic = "stuck-topic",
-    /// A partition has no leader during the last cuts or restore points.
+    /// A partition has no leader while the last consistent cuts or restore points are taken.
     OfflinePartition = "offline-partition",
     /// The source loses records that the mirror has copied.
     UncleanElection = "unclean-election",
@@ -237,7 +241,8 @@ catalogue! {
 }
 
 impl Recovery {
-    /// A run has at least one of these.
+    /// The procedures that move the applications to another cluster. A run with several clusters
+    /// has at least one.
     pub(crate) const MOVES: &[Recovery] = &[
         Recovery::PlannedPromotion,
         Recovery::ForcedPromotion,
@@ -265,7 +270,7 @@ impl Feature {
 }
 
 impl FaultKind {
-    /// The kinds that only end processes or cut their power.
+    /// The kinds of faults that only end processes or make machines lose power.
     pub(super) const CRASHES: &[FaultKind] = &[
         FaultKind::Kill,
         FaultKind::KillAll,
@@ -314,8 +319,8 @@ impl FaultKind {
         )
     }
 
-    /// Returns whether this fault shortens a log so that only another replica may show it
-    /// (guarantee `safe-truncation`).
+    /// Returns whether this fault shortens a log in a way that only a comparison with another
+    /// replica can reveal.
     pub(super) fn rewinds_log(self) -> bool {
         matches!(self, FaultKind::LoseLog | FaultKind::RestoreSnapshot)
     }

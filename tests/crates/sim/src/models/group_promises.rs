@@ -87,7 +87,7 @@ pub(crate) struct Assignment<'a> {
 pub(crate) struct Groups {
     groups: BTreeMap<String, Group>,
     deleted: BTreeSet<TopicId>,
-    /// A deleted topic that may return. Its offsets are hidden, but must be kept (guarantee
+    /// A soft-deleted topic. Its offsets are hidden, but must be kept for an undelete (guarantee
     /// `complete-undelete`).
     pub(crate) soft_deleted: Option<TopicId>,
 }

@@ -49,13 +49,13 @@ pub(crate) struct Ledger {
     pub(crate) states: BTreeMap<String, TxnMetadata>,
     /// All records of each transactional id.
     state_log: BTreeMap<String, Vec<StateRecord>>,
-    /// The position of each transaction's decision among those records.
+    /// For each transaction, the position of its commit or abort decision in `state_log`.
     decided_at: BTreeMap<usize, usize>,
     /// Each job's input offset after its last committed transaction.
     progress: BTreeMap<String, i64>,
     /// The producer ids and epochs that clients have received.
     granted: BTreeSet<Producer>,
-    /// The markers that the metadata keeps for each partition that was deleted (guarantee
+    /// The transaction markers that the metadata keeps for each soft-deleted partition (guarantee
     /// `complete-undelete`).
     pub(crate) missed: BTreeMap<PartitionId, Vec<MissedMarker>>,
 }

@@ -1,7 +1,8 @@
 //! Keeps every batch as first appended, to reconstruct the full history of a compacted log.
 //!
 //! Replication and client invariants are checked on the reconstructed log, so they are as strict as
-//! without compaction. `keys.rs` checks the difference between it and the stored log.
+//! without compaction. `checks/compaction.rs` checks the difference between the reconstructed log
+//! and the stored one.
 
 use std::collections::BTreeMap;
 
@@ -38,8 +39,8 @@ pub(crate) struct Highest {
     pub(crate) high_watermark: i64,
     pub(crate) purged: i64,
     pub(crate) touched: i64,
-    /// Whether a power failure in flush mode `page` lost records after compaction had removed their
-    /// predecessors (guarantee `acked-records-survive`).
+    /// Whether a power loss without fsync lost records after compaction had removed the older
+    /// records of their keys.
     pub(crate) lost_replacements: bool,
 }
 

@@ -87,8 +87,8 @@ impl Promises {
         outcome.is_none_or(|outcome| *outcome == Outcome::Possible(0))
     }
 
-    /// Records an `acks=all` acknowledgement at `offset` (guarantee `acked-means-replicated`), and
-    /// checks that the offset is consistent (guarantee `acked-records-survive`).
+    /// Records an `acks=all` acknowledgement at `offset`, and checks that the offset agrees with
+    /// earlier responses (guarantee `acked-records-survive`).
     pub(crate) fn acked(
         &mut self,
         id: PartitionId,
@@ -135,7 +135,8 @@ impl Promises {
         }
     }
 
-    /// Expects of an imported partition what was promised for the `former` one.
+    /// Makes an imported partition inherit the acknowledgements that clients received from the
+    /// `former` partition.
     pub(crate) fn inherit(&mut self, former: PartitionId, id: PartitionId) {
         let partition = self.partitions.get(&former).cloned().unwrap_or_default();
         self.partitions.insert(id, partition);

@@ -16,10 +16,10 @@ pub struct BucketParams {
     pub cache_bytes: usize,
     pub segment_bytes: u64,
     pub local_retention_bytes: u64,
-    /// The interval of retention, of remote compaction and of the collector.
+    /// The interval of retention, compaction and garbage collection in the bucket.
     pub maintenance_ms: u64,
     pub upload_ms: u64,
-    /// Zero in runs without backups.
+    /// The interval between restore points; zero in runs without backups.
     pub backup_ms: u64,
     pub backup_retention_ms: u64,
 }

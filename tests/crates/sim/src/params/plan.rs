@@ -31,7 +31,8 @@ impl Fault {
         }
     }
 
-    /// Sets the seed of the fault's details, such as the disk that fails or the file that is removed.
+    /// Sets the seed of the fault's details, such as the disk that fails or the file that is
+    /// removed.
     #[must_use]
     pub fn variant(self, choice: u64) -> Fault {
         Fault { choice, ..self }
@@ -62,7 +63,8 @@ impl Params {
                 choice: rng.draw(),
                 node: None,
             };
-            // Some faults hit the target of another one while the cluster still reacts to that.
+            // Some faults hit the target of another fault while the cluster is still reacting to
+            // that one.
             if let Some(other) = rng.pick(&plan).filter(|_| rng.chance(250)) {
                 let window = MS << rng.below(11);
                 fault.at = other.at + rng.between(1, window);
@@ -96,7 +98,8 @@ impl Params {
                         ..fault
                     },
                 ]),
-                // Few of these cuts come before the sync of the directory, and undo the roll.
+                // Repeat the fault, because few power losses come before the directory is synced
+                // and so undo the segment roll.
                 FaultKind::PowerCutAfterRoll => plan.extend((1..4).map(|later| Fault {
                     at: fault.at + later * SECOND,
                     ..fault
@@ -112,7 +115,8 @@ impl Params {
         plan
     }
 
-    /// Returns a fault that lasts until the faults end, and before a relapse its first occurrence.
+    /// Plans a single fault that lasts until the faults end. For a relapse, also plans the fault's
+    /// first occurrence.
     fn lone_plan(&self, kind: FaultKind, rng: &mut Rng) -> Vec<Fault> {
         let last = Fault {
             at: self.faults_until - LONE_FAULT - MS,
@@ -130,8 +134,8 @@ impl Params {
     }
 }
 
-/// Returns for how long a fault that no session timeout ends must last for a demotion (guarantee
-/// `slow-nodes-demoted`).
+/// Returns how long a fault must last to cause a demotion, if it does not cause a session timeout
+/// (guarantee `slow-nodes-demoted`).
 fn time_to_demote(kind: FaultKind) -> Micros {
     match kind {
         FaultKind::SyncStall

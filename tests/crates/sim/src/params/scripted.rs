@@ -70,7 +70,8 @@ const BUCKET: BucketParams = BucketParams {
 };
 
 impl Params {
-    /// Returns three brokers with small segments and one partition, to which only the script writes.
+    /// Returns three brokers with small segments and one partition, to which only the script
+    /// writes.
     pub(crate) fn scripted(seed: u64, mix: Mix) -> Params {
         let has = |feature: Feature| mix.has(feature);
         let mut params = Params {

@@ -31,7 +31,8 @@ use crate::{
 
 /// The compacted topic.
 pub(super) const TABLE: &str = "table";
-/// The topic that obstacles hit. Transactions tie it to partition 1 of the output.
+/// The topic that complications such as an offline partition affect. It shares transactions with
+/// partition 1 of the output topic.
 pub(super) const FRAGILE: &str = "fragile";
 /// Each topic with its number of partitions.
 pub(super) const TOPICS: [(&str, i32); 4] =
@@ -93,7 +94,7 @@ pub(super) fn start(world: &mut World, model: &SharedModel) {
     }
 }
 
-/// Starts groups that read a copy as far as it goes, and so beyond its cut.
+/// Starts groups that read a mirror's topics to their end, and so beyond the last consistent cut.
 pub(super) fn start_on_standby(world: &mut World, number: u32, model: &SharedModel) {
     for kind in [GroupKind::Consumer, GroupKind::Share] {
         let group = Group {
@@ -135,7 +136,7 @@ fn spawn(
     });
 }
 
-/// One process. Its methods return `None` if it must start again.
+/// One client process. Its methods return `None` if the process must restart.
 struct Client {
     sim: Sim,
     model: SharedModel,
@@ -350,7 +351,8 @@ impl Client {
         Some(())
     }
 
-    /// Its commits promise nothing, because the operator may delete the copy.
+    /// Consumes a mirrored topic. The model expects nothing of this group's commits, because the
+    /// operator may delete the mirrored topic.
     async fn consume_copy(&mut self, group: &Group) -> Option<()> {
         let offset = self
             .sim

@@ -13,7 +13,8 @@ use crate::{
     world::World,
 };
 
-/// Each cluster runs alone for this long, which is the delay between two of them.
+/// Each cluster runs by itself for this long before the next one does. This is also the network
+/// delay between two clusters.
 const SLICE: Micros = 5 * MS;
 
 /// One cluster. It is destroyed with its last reference.
@@ -29,14 +30,15 @@ impl Cluster {
         self.world.borrow_mut()
     }
 
-    /// Takes the cluster out of the common time, so that a script can go on with it alone.
+    /// Detaches the cluster from the shared virtual time, so that a scenario can continue with this
+    /// cluster alone.
     pub(super) fn into_world(self: Rc<Self>) -> World {
         let mut world = Rc::into_inner(self)
             .expect("the operator has left the cluster")
             .world
             .into_inner();
         world.partitions = Vec::from_iter(world.partition_id(TOPIC, 0));
-        // The end of a period of faults would repair what the script breaks.
+        // Keep the period of faults open, because its end would repair what the scenario breaks.
         world.faults.ended = false;
         world
     }
@@ -84,7 +86,8 @@ impl Clusters {
         self.now.get()
     }
 
-    /// Starts a cluster on empty disks, without faults. `form` creates its metadata, given its number.
+    /// Starts a cluster on empty disks, without faults. `form` creates its metadata, given its
+    /// number.
     pub(super) fn start(&self, params: Params, form: impl FnOnce(&mut World, u32)) -> Rc<Cluster> {
         let number = u32::try_from(self.all.borrow().len()).expect("a run has few clusters") + 1;
         let mut world = World::new(params, self.with_lines);
@@ -112,7 +115,8 @@ impl Clusters {
         self.now.set(report.now);
         for cluster in self.all.borrow().iter().filter_map(Weak::upgrade) {
             let world = &mut *cluster.world();
-            // Faults aim at these, and a copy can get another topic id at any time.
+            // Update the partitions that faults target, because a mirrored topic can get another
+            // topic id at any time.
             world.partitions = (0..2)
                 .filter_map(|index| world.partition_id(TOPIC, index))
                 .collect();

@@ -24,7 +24,7 @@ use crate::{
 /// The offsets of the batches that were read, by leader epoch.
 type Epochs = BTreeMap<LeaderEpoch, Range<Offset>>;
 
-/// Waits for the end of open transactions.
+/// Reads a partition from its start to its end, waiting for open transactions to end.
 pub(super) async fn read(sim: &Sim, partition: &TopicPartition) -> Log {
     loop {
         if let Some(log) = try_read(sim, partition).await {

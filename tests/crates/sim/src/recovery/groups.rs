@@ -74,8 +74,8 @@ impl Group {
         .await
     }
 
-    /// Returns the offset at which a new member would begin. For a share group, that has the partition's
-    /// leader load the state.
+    /// Returns the offset at which a new member would begin. For a share group, this makes the
+    /// partition's leader load the share state.
     pub(super) async fn position(&self, sim: &Sim) -> Option<i64> {
         self.call(sim, async |group, handler| match group.kind {
             GroupKind::Consumer => group.fetch_offset(handler).await,

@@ -1,8 +1,9 @@
-//! What a `read_committed` consumer and each group may see in any cluster (guarantees
-//! `consistent-restore`, `consistent-mirror`). Pure.
+//! A pure model of what a `read_committed` consumer and each group may see in any cluster
+//! (guarantees `consistent-restore` and `consistent-mirror`).
 //!
-//! The model knows only the applications' requests and responses. Each record has a serial number,
-//! and each transaction begins with a record that nothing deletes, which shows whether it counts.
+//! The model knows only the applications' requests and responses. Each record has a serial number.
+//! Each transaction begins with a record that nothing deletes, so the presence of that record shows
+//! whether the transaction is committed in a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,13 +38,13 @@ pub(super) enum Fate {
         offset: i64,
         at: Micros,
     },
-    /// An earlier move has left it behind.
+    /// The record was lost in an earlier move to another cluster.
     Dropped,
 }
 
 #[derive(Debug)]
 pub(super) struct Transaction {
-    /// The serial number of its first record.
+    /// The serial number of the transaction's first record.
     pub(super) first: usize,
     pub(super) outcome: Outcome,
 }
@@ -69,7 +70,7 @@ pub(super) struct Group {
     pub(super) partition: TopicPartition,
 }
 
-/// An offset of a group. Each is at least as high as those before.
+/// One offset commit of a group. Each commit is at least as high as the earlier ones.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Commit {
     Sent(i64),
@@ -92,30 +93,30 @@ pub(super) struct View {
     pub(super) positions: BTreeMap<Group, i64>,
 }
 
-/// What a cluster says that it has.
+/// What a promotion or restore reports that the new cluster contains.
 #[derive(Debug, Default)]
 pub(super) struct Claim {
-    /// The cut. A partition without an entry was not cut.
+    /// The end offsets of the consistent cut. A partition without an entry was not truncated.
     pub(super) ends: Ends,
-    /// All that was acknowledged before this time is there.
+    /// The cluster has every record that was acknowledged before this time.
     pub(super) complete_at: Micros,
 }
 
 #[derive(Default)]
 pub(super) struct Model {
-    /// By serial number.
+    /// All records that the applications have sent, indexed by serial number.
     pub(super) writes: Vec<Write>,
     pub(super) transactions: Vec<Transaction>,
     pub(super) commits: BTreeMap<Group, Vec<Commit>>,
     /// The highest offsets of DeleteRecords requests.
     pub(super) deleted: Ends,
-    /// The partitions with an unclean election, whose acknowledgements mean nothing.
+    /// The partitions that had an unclean election, so that their acknowledged records may be lost.
     pub(super) lossy: BTreeSet<TopicPartition>,
     /// The keys with an unacknowledged record that compaction may have applied, and then removed.
     doubtful_keys: BTreeSet<u64>,
 }
 
-/// A view with the offset of each serial number, and the claim to hold it against.
+/// Compares a [`View`] with a [`Claim`]. Keeps the offset of each serial number in the view.
 struct Judge<'a> {
     model: &'a Model,
     claim: &'a Claim,
@@ -149,7 +150,8 @@ impl Model {
         self.writes.iter().rev().find_map(end).unwrap_or(0)
     }
 
-    /// Describes the first thing in `view` that breaks `claim`, or that no application has asked for.
+    /// Describes the first record or offset in `view` that contradicts `claim`, or that no
+    /// application has written.
     pub(super) fn check(&self, view: &View, claim: &Claim) -> Result<(), String> {
         let judge = Judge::new(self, view, claim);
         for (number, transaction) in self.transactions.iter().enumerate() {
@@ -175,7 +177,8 @@ impl Model {
             .try_for_each(|(group, position)| judge.check_group(group, *position))
     }
 
-    /// Goes on from a view that has passed the check: what it lacks must never come back.
+    /// Continues from a view that has passed the check. Records that the view lacks must never
+    /// reappear.
     pub(super) fn continue_from(&mut self, view: &View, claim: &Claim) {
         let judge = Judge::new(self, view, claim);
         let kept = Vec::from_iter(self.writes.iter().enumerate().map(|(serial, write)| {
@@ -226,7 +229,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Returns the offset of a record that was stored, unless its transaction does not count.
+    /// Returns the offset of a stored record, or `None` if its transaction is not committed in this
+    /// view.
     fn offset(&self, serial: usize) -> Option<i64> {
         let write = &self.model.writes[serial];
         let offset = match write.fate {
@@ -287,7 +291,8 @@ impl<'a> Judge<'a> {
             let may_be_removed = matches!(write.content, Content::Tombstone(_))
                 || key.is_some_and(|key| doubtful.contains(&key));
             match key.and_then(|key| last.get(&key)) {
-                // A copy may have missed a later value along with its tombstone. The key is deleted either way.
+                // A mirror may have missed both a later value and its tombstone. The key is deleted
+                // either way.
                 Some(false) if is_visible && matches!(write.content, Content::Tombstone(_)) => {
                     last.extend(key.map(|key| (key, true)));
                 }

@@ -1,4 +1,5 @@
-//! The operator's steps that all recoveries share: waiting, commands, obstacles and checks.
+//! The simulated operator's steps that promotions and restores share: waiting, commands,
+//! complications and checks.
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc};
 
@@ -32,7 +33,8 @@ use crate::{
 /// How long any step may take. A period of faults lasts ten seconds at most.
 const PATIENCE: Micros = 100 * SECOND;
 const PATIENCE_WITHOUT_FAULTS: Micros = 15 * SECOND;
-/// A consumer can miss a tombstone that expires while it reads, but not each time.
+/// How often a failed read is tried. A consumer can miss a tombstone that expires while it reads,
+/// but not in every attempt.
 const READS_MAX: usize = 3;
 
 pub(super) type Checked<T> = Result<T, Violation>;
@@ -85,7 +87,8 @@ impl<'a> Operator<'a> {
         until(|| (self.clusters.now() >= end).then_some(())).await;
     }
 
-    /// Draws whether to take the harder of two ways. A scenario always does.
+    /// Chooses at random whether to take the harder of two variants of a procedure. A scenario
+    /// always takes it.
     pub(super) fn takes_hard_way(&mut self, per_thousand: u64) -> bool {
         self.params.origin == Origin::Script || self.rng.chance(per_thousand)
     }
@@ -261,7 +264,8 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
-    /// Kills the only replica of the fragile topic for good. Returns false if that has more.
+    /// Permanently kills the only replica of the fragile topic. Returns false if the topic has
+    /// several replicas.
     pub(super) async fn take_partition_offline(&self) -> Checked<bool> {
         self.wait_for_calm(&self.active).await?;
         let lone = |world: &World| {
@@ -282,12 +286,13 @@ impl<'a> Operator<'a> {
         Ok(true)
     }
 
-    /// Returns the time that a cut or a point with this timestamp claims, unless clocks are wrong.
+    /// Converts the timestamp of a consistent cut or restore point to the simulation time up to
+    /// which it must be complete, unless the run has wrong clocks.
     pub(super) fn claimed_time(&self, time: WallClockMs) -> Micros {
         if self.has(FaultKind::ClockJump) || self.has(FaultKind::WrongClockAtStart) {
             return 0;
         }
-        // The cluster's clock drifts with the monotonic ones.
+        // Allow 2 s, because the cluster's clock drifts with the nodes' monotonic clocks.
         (time.0 - true_time(0).0 - 2_000).max(0).unsigned_abs() * MS
     }
 
@@ -322,7 +327,8 @@ impl<'a> Operator<'a> {
         Ok(positions)
     }
 
-    /// Reads all partitions and groups, and holds them against the claim.
+    /// Reads all partitions and groups, and compares them with what the promotion or restore has
+    /// reported.
     pub(super) async fn check(
         &self,
         cluster: &Cluster,
@@ -352,10 +358,12 @@ impl<'a> Operator<'a> {
         ))
     }
 
-    /// Makes a cluster that has passed its check the active one, and destroys the former.
+    /// Makes a cluster that has passed its check the active one, and destroys the previously active
+    /// cluster.
     pub(super) fn move_to(&mut self, cluster: Rc<Cluster>, view: &View, claim: &Claim) {
         self.model.borrow_mut().continue_from(view, claim);
-        // No cluster may issue a producer id of an earlier one (guarantee `ids-never-reused`).
+        // No cluster may issue a producer id that an earlier cluster has issued (guarantee
+        // `ids-never-reused`).
         let given = std::mem::take(&mut self.active.world().clients.producer_ids.given);
         cluster.world().clients.producer_ids.given.extend(given);
         self.active = cluster;

@@ -1,5 +1,5 @@
-//! The operator mirrors the active cluster, gets past obstacles as the guide says, and promotes the
-//! copy (guarantee `consistent-mirror`).
+//! The simulated operator mirrors the active cluster, handles complications as the migration guide
+//! says, and promotes the mirror (guarantee `consistent-mirror`).
 
 use std::rc::Rc;
 
@@ -82,7 +82,8 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Mirrors the active cluster, until a stuck topic has held back the cut for a while.
+    /// Mirrors the active cluster, until a stuck topic has kept the consistent cut from advancing
+    /// for a while.
     pub(super) async fn orphan_standby(&mut self) -> Checked<Rc<Cluster>> {
         let standby = self.create_standby().await?;
         self.hold_up_a_topic(&standby).await?;
@@ -118,7 +119,7 @@ impl Operator<'_> {
         Ok(standby)
     }
 
-    /// Promotes the copy without loss.
+    /// Performs a planned promotion, which must lose no record.
     async fn promote(&mut self, standby: &Cluster) -> Checked<Claim> {
         applications::stop(&mut self.active.world());
         applications::stop(&mut standby.world());
@@ -137,7 +138,8 @@ impl Operator<'_> {
         Ok(claim_of(standby, Micros::MAX))
     }
 
-    /// Loses the source, and promotes the last cut. If there is none, the source comes back.
+    /// Loses the source, and forces a promotion at the last consistent cut. If the mirror has no
+    /// consistent cut, the source comes back.
     async fn force(&mut self, standby: &Cluster, complete_at: Micros) -> Checked<Option<Claim>> {
         if self.has(Recovery::StuckTopic) || self.has(Recovery::OfflinePartition) {
             self.hold_up_a_topic(standby).await?;
@@ -150,7 +152,8 @@ impl Operator<'_> {
         applications::stop(&mut self.active.world());
         self.idle(2 * SECOND).await;
         applications::stop(&mut standby.world());
-        // A commit that arrives after the promotion relies on its client's leader epoch (KIP-320).
+        // Wait first: an offset commit that arrived after the promotion would be safe only with its
+        // client's leader epoch (KIP-320).
         self.wait_for_calm(standby).await?;
         self.sleep(200 * MS).await;
         standby.inject_faults();
@@ -169,7 +172,8 @@ impl Operator<'_> {
             .await?;
         }
         if let Some(time) = time().filter(|_| is_promoted(standby)) {
-            // The operator's consumer sends no leader epoch, so it could read from a leader with old metadata.
+            // The operator's consumer sends no leader epoch, so it could read from a leader with
+            // old metadata.
             self.wait_for_calm(standby).await?;
             self.sleep(SECOND).await;
             return Ok(Some(claim_of(
@@ -190,7 +194,8 @@ impl Operator<'_> {
         Ok(None)
     }
 
-    /// Keeps the mirror from copying one topic, and waits until the cut of the others has moved on.
+    /// Keeps the mirror from copying one topic, and waits until the consistent cut of the other
+    /// topics has advanced.
     async fn hold_up_a_topic(&mut self, standby: &Cluster) -> Checked<()> {
         self.set_state(standby, MirrorState::Copying).await;
         self.wait_for_calm(&self.active).await?;
@@ -207,7 +212,8 @@ impl Operator<'_> {
             }
         }
         self.sleep(3 * SECOND).await;
-        // Compaction of the source's transaction log can hide which partitions belong together.
+        // Compaction of the source's `__transaction_state` can hide which partitions share a
+        // transaction.
         let tied = (!self.has(Feature::Compaction)).then(|| TopicPartition::new(OUTPUT_TOPIC, 0));
         for partition in tied.into_iter().chain([TopicPartition::new(TOPIC, 1)]) {
             let end = self.model.borrow().end(&partition);
@@ -249,7 +255,7 @@ impl Operator<'_> {
         self.set_state(standby, MirrorState::Copying).await;
     }
 
-    /// Has a replica of the source lead that has missed the last seconds.
+    /// Elects a leader at the source that lacks the records of the last few seconds.
     async fn elect_uncleanly(&mut self) -> Checked<()> {
         let is_unseen = self.takes_hard_way(500);
         let source = &self.active;
@@ -279,16 +285,18 @@ impl Operator<'_> {
             .await;
         self.wait_for_calm(source).await?;
         if is_unseen {
-            // The new log grows beyond the end of the copy.
+            // Wait until the new leader's log has grown beyond the end of the mirror's copy.
             self.sleep(5 * SECOND).await;
             source.world().source_link = SourceLink::Open;
         }
         Ok(())
     }
 
-    /// Checks that a mirror which has caught up has the offsets too, unless its metadata can go back.
+    /// Checks that a mirror which has caught up has the group offsets too, unless a quorum recovery
+    /// may have rewound its metadata.
     async fn check_groups(&self, standby: &Cluster, complete_at: Micros) -> Checked<()> {
-        // Reading the position of a share group would make it the standby's own.
+        // Skip share groups: reading one's position would make it a local group that the mirror no
+        // longer updates.
         let is_checked = |group: &&Group| {
             ["readers0", "idle0"].contains(&group.id.as_str())
                 && !self.has(FaultKind::RecoverQuorum)
@@ -322,7 +330,7 @@ impl Operator<'_> {
             })
     }
 
-    /// Compares the partitions of which the model knows too little.
+    /// Compares with the source cluster those partitions that the model cannot check.
     async fn compare_with_source(&self, view: &View) -> Checked<()> {
         let lossy = self.model.borrow().lossy.clone();
         for partition in lossy {
@@ -350,7 +358,7 @@ impl Operator<'_> {
         self.wait("the mirror to catch up", async || {
             let waited = self.clusters.now() - began;
             let shown = self.repair(standby).await;
-            // The clocks of the two sides drift.
+            // Allow for the drift between the clocks of the source and the mirror.
             let is_done = shown.as_ref().is_some_and(|Shown { status, age }| {
                 status.problems.is_empty()
                     && status.waiting_for.is_none()
@@ -400,7 +408,7 @@ impl Operator<'_> {
     }
 
     async fn change(&self, standby: &Cluster, change: MirrorChange) -> Outcome {
-        // The id decides where the cluster's producer ids begin.
+        // The mirror's random id determines where the cluster's producer ids begin.
         let random = [(); 2].map(|()| standby.world().rng.draw());
         let id = standby.image(|image| {
             image

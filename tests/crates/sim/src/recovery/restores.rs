@@ -31,7 +31,8 @@ use crate::{
     world::World,
 };
 
-/// The first new point may have begun earlier, and the second may be the late write of a failed round.
+/// How many new restore points to wait for. The first may have begun before the wait, and the
+/// second may be the delayed write of a failed backup.
 const NEW_POINTS: usize = 3;
 
 impl Operator<'_> {
@@ -90,13 +91,14 @@ impl Operator<'_> {
                 None,
             ))
         };
-        // A refusal names the time of the last complete point.
+        // If the restore is refused, its error names the time of the last complete restore point.
         let last_complete = points(&bucket).into_iter().rfind(|point| point.is_complete);
         let restoration = prepare(None).or_else(|_| prepare(last_complete.map(|point| point.time)));
         let restoration = restoration.map_err(|error| {
             Violation::new("consistent-restore", format!("the restore fails: {error}"))
         })?;
-        // The new brokers' retention would delete everything, unless it is held.
+        // The new brokers' retention settings would delete everything, unless the restore pauses
+        // retention.
         let point = restoration.restored.point;
         let is_held = self.takes_hard_way(500);
         let params = Params {
@@ -179,7 +181,8 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Waits until the backup has all that is acknowledged now, and returns this time.
+    /// Waits until the backup has every record that is acknowledged now, and returns the current
+    /// time.
     pub(super) async fn wait_for_backup(&self, cluster: &Cluster) -> Checked<Micros> {
         let began = self.clusters.now();
         self.wait_for_points(cluster, |point| point.is_complete)
@@ -209,7 +212,8 @@ impl Operator<'_> {
         .await
     }
 
-    /// Damages a segment whose records the brokers still have, and waits until the backup is intact again.
+    /// Damages a segment whose records the brokers still have, and waits until the backup is intact
+    /// again.
     async fn damage_object(&mut self) -> Checked<()> {
         let is_shortened = self.rng.chance(500);
         let cluster = &self.active;
@@ -218,7 +222,8 @@ impl Operator<'_> {
             .world()
             .partition_id(FRAGILE, 0)
             .expect("nobody deletes the topic");
-        // A restored cluster has its history only in the bucket.
+        // A restored cluster has its older records only in the bucket, so it could not upload them
+        // again.
         if cluster.image(|image| image.restored.is_some()) {
             return Ok(());
         }
@@ -258,7 +263,8 @@ impl Operator<'_> {
                 *object = bytes.into();
             });
         self.reach(Recovery::DamagedObject.name());
-        // Audits only sample the bytes, and those of a new leader begin with the first segment.
+        // The leader's audits of the bucket only sample the bytes, and a new leader's audit begins
+        // with the first segment.
         let leader = cluster.world().leader_of(id).filter(|_| !is_shortened);
         leader
             .into_iter()
@@ -313,7 +319,8 @@ fn release_retention() -> Command {
     }
 }
 
-/// Asks random brokers until one succeeds. Returns the name of the new topic, and its point.
+/// Sends the restore request to random brokers until one succeeds. Returns the name of the new
+/// topic, and its restore point.
 async fn request_restore(sim: Sim) -> (String, PointId) {
     loop {
         let (node, name) = sim

@@ -40,7 +40,8 @@ impl Cluster {
         id
     }
 
-    /// Deletes the topic of a partition for good. An empty `t` replaces `t` once enough brokers serve.
+    /// Permanently deletes the topic of a partition. If that is the default topic `t`, an empty `t`
+    /// is created again once enough brokers serve.
     pub fn delete_topic(&mut self, id: PartitionId) {
         let name = self.topic_name(id);
         self.world.delete(&name, None);
@@ -116,7 +117,8 @@ impl Cluster {
         assert_eq!(outcome, Outcome::Reassigned(vec![Ok(())]));
     }
 
-    /// Makes a member of the ISR the preferred leader, and elects it. The brokers learn of it when time passes.
+    /// Makes a member of the ISR the preferred leader, and elects it. The brokers learn of it when
+    /// time passes.
     #[track_caller]
     pub fn elect(&mut self, id: PartitionId, leader: i32) {
         let mut replicas =
@@ -152,8 +154,8 @@ impl Cluster {
             .expect("no controller is detached yet");
     }
 
-    /// Loses the other controllers, and recovers the quorum from the detached one. If that has missed
-    /// the creation of `t`, an operator imports the strays as a new topic.
+    /// Loses the other controllers, and recovers the quorum from the detached one. If that
+    /// controller has missed the creation of `t`, an operator imports the strays as a new topic.
     #[track_caller]
     pub fn recover_quorum(&mut self) {
         self.world.recover_quorum();

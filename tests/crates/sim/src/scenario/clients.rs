@@ -24,7 +24,8 @@ use crate::{
 
 /// The timeout of a script's produce and DeleteRecords requests.
 const REQUEST_TIMEOUT: Micros = 10 * SECOND;
-/// Above the ids that the controller issues in a run, and those that scripts choose.
+/// The producer ids of [`Cluster::produce`] start here, above those that the controller issues in a
+/// run and those that scripts choose.
 const FIRST_PRODUCER_ID: i64 = 1 << 40;
 
 /// Returns a batch without a producer id. Its one record has `value` as its key too.
@@ -125,7 +126,8 @@ impl Cluster {
         Ok(self.wait(response)?.base_offset.get())
     }
 
-    /// Like [`Cluster::try_produce`] without waiting. The outcome is unknown if the broker ends first.
+    /// Like [`Cluster::try_produce`] without waiting. The outcome is unknown if the broker ends
+    /// first.
     pub fn send(
         &mut self,
         broker: i32,
@@ -186,7 +188,8 @@ impl Cluster {
             .boxed()
     }
 
-    /// Asks a broker to delete the records before an offset, or all. Returns the new log start offset.
+    /// Asks a broker to delete the records before an offset, or all. Returns the new log start
+    /// offset.
     #[track_caller]
     pub fn delete_records(
         &mut self,
@@ -195,7 +198,8 @@ impl Cluster {
         before: Option<i64>,
     ) -> Result<i64, DeleteRecordsError> {
         let end = self.world.checks.committed.end(id);
-        // Any other request must be refused, and delete nothing.
+        // Only a leader may delete, and only committed records. Any other request must be refused
+        // and delete nothing.
         if self.broker(broker).leads(id) && before <= Some(end) {
             self.world
                 .clients

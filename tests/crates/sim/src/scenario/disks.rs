@@ -27,7 +27,8 @@ impl Cluster {
         !self.files(broker, part).is_empty()
     }
 
-    /// Replaces the faults of a disk, which outlast restarts. Those that block a thread do not work here.
+    /// Replaces the injected faults of a disk. They persist across restarts. Faults that block a
+    /// thread do not work in the simulator.
     pub fn set_disk_faults(&mut self, broker: i32, disk: usize, faults: Faults) {
         assert!(!faults.hold_syncs && !faults.hold_writes, "use delay_syncs");
         self.trace(format_args!(
@@ -76,7 +77,7 @@ impl Cluster {
             .delay_syncs(node(broker), Some(self.position(broker, disk)), delay);
     }
 
-    /// Makes the next sync of a broker hang until its process ends. Later ones overtake it.
+    /// Makes the next sync of a broker hang until its process ends. Later syncs still complete.
     pub fn hang_next_sync(&mut self, broker: i32) {
         self.world.nodes[node(broker)].hangs_next_sync = true;
     }
@@ -118,7 +119,8 @@ impl Cluster {
         self.mount(broker, empty);
     }
 
-    /// Tells the checks that the script changes the files of a stopped broker, which must notice that.
+    /// Tells the checks that the script changes the files of a stopped broker in a way that the
+    /// broker must detect.
     pub fn tamper(&mut self, broker: i32) {
         assert!(
             self.running(broker).is_none(),
@@ -129,15 +131,17 @@ impl Cluster {
         self.world.checks.losses.may_have_strays = true;
     }
 
-    /// Like [`Cluster::tamper`] if a log loses records without a trace. It may then lead, but the
-    /// committed records of other replicas must come back or be kept as a stray.
+    /// Tells the checks that the script removes records from a log in a way that its broker cannot
+    /// detect. The replica may then lead, but the committed records of other replicas must come
+    /// back or be kept as a stray.
     pub fn allow_rewind(&mut self, broker: i32, id: PartitionId) {
         self.tamper(broker);
         self.world.note_rewound(node(broker), id);
         self.producers.remove(&id);
     }
 
-    /// Flips a bit in the synced batch that has this offset. `byte` counts from the start of the batch.
+    /// Flips a bit in the synced batch that has this offset. `byte` counts from the start of the
+    /// batch.
     pub fn corrupt(&mut self, broker: i32, id: PartitionId, offset: i64, byte: usize) {
         self.note(FaultKind::CorruptRecords);
         let mut batch = self

@@ -1,4 +1,5 @@
-//! A script's faults of processes and of the network. They last until the script repairs them, or ends.
+//! A script's faults of processes and of the network. They last until the script repairs them, or
+//! ends.
 
 use ottla_broker::{BrokerConfig, BrokerState};
 
@@ -16,7 +17,7 @@ impl Cluster {
         self.world.end(node(broker), End::Kill, HUNG);
     }
 
-    /// Cuts the power of a running broker. A random part of its unsynced changes survives.
+    /// Makes a running broker lose power. A random part of its unsynced changes survives.
     pub fn cut_power(&mut self, broker: i32) {
         self.note(FaultKind::PowerCut);
         self.world.end(node(broker), End::PowerCut, HUNG);
@@ -48,7 +49,8 @@ impl Cluster {
         self.world.start(node(broker));
     }
 
-    /// Changes the configuration of one broker from its next start on, in place of any earlier change.
+    /// Changes the configuration of one broker from its next start on, in place of any earlier
+    /// change.
     pub fn configure(&mut self, broker: i32, configure: fn(&mut BrokerConfig)) {
         self.world.nodes[node(broker)].configure = configure;
     }
@@ -69,7 +71,7 @@ impl Cluster {
         self.cut(Place::Broker(node(one)), Place::Broker(node(other)));
     }
 
-    /// Cuts a broker off from the other brokers and from the controllers, but not from clients.
+    /// Isolates a broker from the other brokers and from the controllers, but not from clients.
     pub fn isolate(&mut self, broker: i32) {
         self.trace(format_args!("isolates broker {broker}"));
         let peers = (0..self.world.nodes.len()).map(Place::Broker);
@@ -123,14 +125,16 @@ impl Cluster {
         Some(self.world.nodes[self.world.net.controller_node?].id.get())
     }
 
-    /// Injects one of the faults that seeds draw. It heals by itself, and has no effect if the cluster
-    /// could not survive it: [`Cluster::count`] of its name shows whether it had one.
+    /// Injects one of the faults that random seeds use. The fault ends by itself, and is skipped if
+    /// no guarantee covers it in the present state. [`Cluster::count`] of its name shows whether it
+    /// took effect.
     pub fn inject(&mut self, fault: Fault) {
         self.note(fault.kind);
         self.world.inject_now(fault);
     }
 
-    /// Tells the checks of a kind of fault. For example, they allow no alarm after crashes alone.
+    /// Tells the checks that the run has this kind of fault. For example, they allow no alarm in a
+    /// run with only crashes.
     pub(super) fn note(&mut self, kind: FaultKind) {
         if self.world.params.origin == Origin::Script {
             self.world.params.mix.insert(kind.into());

@@ -36,8 +36,8 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Creates an empty set of clients. With the feature `history`, their operations are recorded for the
-    /// history verifier, which is slow.
+    /// Creates an empty set of clients. With the feature `history`, their operations are recorded
+    /// for the history verifier, which is slow.
     pub(crate) fn new(params: &Params) -> Clients {
         Clients {
             keys: Keys::new(params),

@@ -35,13 +35,13 @@ pub(crate) struct Controllers {
     pub(crate) survivor: Option<ClusterState>,
     /// The first term after the last quorum recovery. Earlier proposals are lost.
     pub(crate) recovered_term: u64,
-    /// When a combined controller last reached another voter.
+    /// When the active controller on a combined node last reached another voter.
     pub(crate) heard_at: Micros,
-    /// When its disk last worked.
+    /// When the active controller's disk last completed a sync.
     pub(crate) synced_at: Micros,
-    /// The time of its next attempt to resign.
+    /// When the active controller may next try to resign.
     pub(crate) resign_after: Micros,
-    /// The voter to which it is handing over.
+    /// The voter to which the active controller is handing over its role.
     pub(crate) successor: Option<usize>,
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Injection {
     pub(crate) unmounted: Vec<Vec<Disk>>,
     pub(crate) ended: bool,
     pub(crate) ended_at: Micros,
-    /// Whether the cluster has converged once since then, apart from compaction.
+    /// Whether the cluster has converged once since the faults ended, apart from compaction.
     pub(crate) has_converged: bool,
 }
 
@@ -59,7 +59,8 @@ impl CorruptBatch {
     }
 
     fn swap(&self, disks: &[Disk], old: &[u8], new: &[u8]) -> bool {
-        // The corruption stays while the topic is deleted, and comes back with it.
+        // Also look in the directory of a soft-deleted topic: its corruption returns with an
+        // undelete.
         let suffix = format!(".{}-retained/", self.id.topic_id.uuid().simple());
         let soft_deleted = PathBuf::from(self.path.to_string_lossy().replacen('/', &suffix, 1));
         disks.iter().any(|disk| {
@@ -88,16 +89,18 @@ pub(crate) struct Losses {
     /// The partitions with a rewound log, until their ISR is full again. Each has the committed
     /// batches that a leader lacked and another replica held.
     pub(crate) rewound: BTreeMap<PartitionId, Vec<BatchFacts>>,
-    /// Those of these batches that did not come back, until they are found in a stray.
+    /// The committed batches of rewound partitions that did not come back, until they are found in
+    /// a stray.
     pub(crate) set_aside: BTreeMap<PartitionId, Vec<BatchFacts>>,
-    /// The leader epochs whose leader was stopped and rewound. Their uploads can still be committed.
+    /// The leader epochs whose leader was stopped and rewound. Their uploads can still be
+    /// committed.
     pub(crate) interrupted_epochs: BTreeSet<(PartitionId, i32)>,
     /// The last leader epoch that began while a partition was rewound.
     pub(crate) suspect_epochs: BTreeMap<PartitionId, i32>,
     /// Partitions that may have lost their last eligible log, and then wait for an operator
     /// (guarantee `leader-completeness`).
     pub(crate) may_need_operator: BTreeSet<PartitionId>,
-    /// Whether the final phase, in which one node stays away, has begun.
+    /// Whether the final phase, in which one node stays down, has begun.
     pub(crate) has_had_absence: bool,
     /// Partitions that an undelete brought back without a leader, with their leader epoch then.
     pub(crate) undeleted_offline: BTreeMap<PartitionId, LeaderEpoch>,

@@ -138,7 +138,7 @@ pub(crate) struct Zombie {
     pub(crate) token: Option<u64>,
 }
 
-/// What one consumer process believes.
+/// The local state of one consumer process.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Consumer {
     pub(crate) epoch: i32,

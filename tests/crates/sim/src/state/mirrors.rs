@@ -92,7 +92,7 @@ impl SimMirrors {
 
 struct SimHost {
     work: mpsc::Sender<Work>,
-    /// Differs between all processes of a run.
+    /// A number that identifies this broker process among all processes of a run.
     process: u64,
     ids: AtomicU64,
 }

@@ -31,7 +31,7 @@ pub(crate) const DELIVERY_LIMIT: u8 = 3;
 
 pub(crate) type RecordId = (PartitionId, i64);
 
-/// What the members know about the group's records.
+/// What the share group's members know about its records.
 #[derive(Default)]
 pub(crate) struct ShareQueue {
     /// The earliest expiry of each unacknowledged lock, by the leader epoch that granted it.

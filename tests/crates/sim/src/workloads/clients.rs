@@ -47,7 +47,8 @@ impl World {
         self.refresh_avoiding(id, None);
     }
 
-    /// The same without a broker whose connection has just timed out, from which a client backs off.
+    /// Refreshes the cached leader of a partition, but not from the broker whose connection has
+    /// just timed out, because a client backs off from it.
     fn refresh_avoiding(&mut self, id: PartitionId, silent: Option<usize>) {
         let reachable: Vec<usize> = (0..self.nodes.len())
             .filter(|node| {

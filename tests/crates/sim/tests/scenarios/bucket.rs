@@ -58,7 +58,7 @@ fn a_leader_finds_and_keeps_the_uploads_that_a_recovered_quorum_has_missed() {
             cluster.produce_many(id, 18);
             wait_for_local_retention(cluster, id);
             cluster.recover_quorum();
-            // Retention runs before the leader can look into the bucket.
+            // Make retention run before the leader can read the bucket.
             for broker in 1..=3 {
                 cluster.inject(Fault::new(FaultKind::CutBucket, broker, 4 * SECOND));
             }
@@ -91,7 +91,8 @@ fn an_incomplete_restore_point_reuses_nothing_from_one_that_another_broker_has_e
             let alone = cluster.create_topic("alone", &[3]);
             cluster.produce_many(alone, 6);
             cluster.run_for(16 * SECOND);
-            // Broker 2 takes over between two rounds of broker 1, which does not notice.
+            // Broker 2 takes over the backups between two backups of broker 1, which does not
+            // notice.
             cluster.produce_many(alone, 10);
             cluster.isolate(1);
             cluster.run_for(10 * SECOND);

@@ -7,7 +7,7 @@ use ottla_types::PartitionId;
 
 use crate::{full_disks::bytes_to_begin_a_truncation, truncation::diverge};
 
-/// Positions in a batch. The CRC covers only the last of them.
+/// Byte positions of fields in a batch. The CRC covers only the last of these constants.
 const BASE_OFFSET: usize = 7;
 const MAGIC: usize = 16;
 const RECORD: usize = 66;
@@ -124,7 +124,8 @@ fn a_corrupt_sole_replica_serves_valid_batches_and_reports_the_loss() {
 
 #[test]
 fn a_corrupt_batch_header_is_repaired_whether_startup_or_a_truncation_finds_it() {
-    // The start reads only the headers after a segment's last index entry.
+    // Startup reads only the batch headers after a segment's last index entry, so it finds one of
+    // these corruptions and the truncation finds the other.
     for offset in [7, 4] {
         Scenario::default().run(|cluster| {
             let id = cluster.partition();
@@ -132,7 +133,8 @@ fn a_corrupt_batch_header_is_repaired_whether_startup_or_a_truncation_finds_it()
             diverge(cluster, id);
             cluster.stop(1);
             cluster.corrupt(1, id, offset, MAGIC);
-            // Without older snapshots, the truncation rebuilds the producers from the whole log.
+            // Without older snapshots, the truncation rebuilds the producer state from the whole
+            // log.
             for snapshot in cluster.files(1, ".producers").iter().rev().skip(1) {
                 cluster.disk(1, 0).files.lose(snapshot);
             }

@@ -94,7 +94,7 @@ fn deleted_records_stay_deleted_after_a_power_loss() {
 
 #[test]
 fn delete_records_does_not_wait_for_a_fenced_replica_which_applies_it_later() {
-    // Within the log of the fenced replica, and beyond its end.
+    // Delete up to an offset within the fenced replica's log, and then up to one beyond its end.
     for before in [5, 15] {
         Scenario::default().run(|cluster| {
             let id = cluster.partition();

@@ -25,7 +25,8 @@ fn with_racks() -> Scenario {
         })
 }
 
-/// Returns where the leader sends a consumer in the rack of broker 2, once it has had time to notice changes.
+/// Returns where the leader sends a consumer in the rack of broker 2, once it has had time to
+/// notice changes.
 fn source_for_rack_2(cluster: &mut Cluster) -> FetchSource {
     cluster.run_for(2 * SECOND);
     let rack = Some(ClientRack {

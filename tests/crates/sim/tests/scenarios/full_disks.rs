@@ -85,8 +85,9 @@ pub(crate) fn bytes_to_begin_a_truncation(cluster: &mut Cluster, id: PartitionId
     cluster.disk(1, 0).files.content(&floor).unwrap().len() as u64
 }
 
-/// Broker 1 falls behind the log start of broker 2 and removes its segments, but cannot create a new one.
-/// The next leader still has the removed records, so it does not ask for the restart again.
+/// Broker 1 falls behind the log start offset of broker 2 and resets its log: it removes its
+/// segments, but cannot create a new one. The next leader still has the removed records, so it does
+/// not ask for another reset.
 #[test]
 fn a_follower_does_not_report_records_that_an_interrupted_log_reset_has_removed() {
     Scenario::default()

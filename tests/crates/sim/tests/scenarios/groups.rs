@@ -127,7 +127,8 @@ fn heartbeat(cluster: &mut Cluster, broker: i32, member: &Joined) -> Result<(), 
     cluster.call_groups(broker, request)
 }
 
-/// Commits offset 5, and moves the coordinator to broker 2, which cannot know yet that it is committed.
+/// Commits offset 5, and moves the coordinator to broker 2 before that broker can know that the
+/// offset's record is below the high watermark.
 fn move_while_the_log_is_unsettled(cluster: &mut Cluster, member: &Joined) {
     cluster.delay_syncs(3, 0, 200 * MS);
     let response = cluster.send_to_groups(1, commit_request(0, 5, Some(member)));

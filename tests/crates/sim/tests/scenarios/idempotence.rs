@@ -14,7 +14,8 @@ fn send(cluster: &mut Cluster, broker: i32, sequence: i32) -> Result<i64, Produc
     )
 }
 
-/// Expects that a retry of the batch at offset 0 is recognized, or refused for lack of knowledge.
+/// Asserts that a retry of the batch at offset 0 is either recognized as a duplicate, or refused
+/// because the producer state is lost.
 #[track_caller]
 fn assert_retry_is_not_stored(cluster: &mut Cluster) {
     let leader = cluster.wait_for_leader(cluster.partition());

@@ -14,7 +14,7 @@ fn confirms(cluster: &mut Cluster, broker: i32, id: PartitionId, epoch: LeaderEp
     )
 }
 
-/// Elects broker 2, while broker 1 goes on as the leader of the old epoch.
+/// Elects broker 2 without telling broker 1, which continues as the leader of the old epoch.
 fn depose_unnoticed(cluster: &mut Cluster, id: PartitionId) {
     cluster.withhold_metadata(1);
     cluster.elect(id, 2);

@@ -1,4 +1,4 @@
-//! Disks and controllers that go back in time, and topics that come back.
+//! Disks and controllers that are restored to an older state, and topics that are undeleted.
 
 use ottla_broker::Acks;
 use ottla_metadata::Outcome;
@@ -91,7 +91,7 @@ fn followers_do_not_truncate_committed_records_for_a_leader_that_is_restored_fro
         });
 }
 
-/// Commits the record "new" so that the followers end before they learn that it is committed.
+/// Commits the record "new", and stops the followers before they learn that it is committed.
 fn commit_unbeknown_to_followers(cluster: &mut Cluster, id: PartitionId) {
     cluster.delay_syncs(1, 0, 200 * MS);
     let response = cluster.send(1, batch(id, "new"), Acks::All);

@@ -1,5 +1,5 @@
-//! Scripted tests of a whole cluster. All checks of the simulator run during each, so a script asserts
-//! only what is special to it. See `docs/internals/simulation.md`.
+//! Scripted tests of a whole cluster. All checks of the simulator run during each, so a script
+//! asserts only what is special to it. See `docs/internals/simulation.md`.
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 mod bucket;

@@ -1,4 +1,5 @@
-//! How a group coordinator stores and loads offsets. Broker 1 begins as the coordinator of all groups.
+//! How a group coordinator stores and loads offsets. Broker 1 begins as the coordinator of all
+//! groups.
 
 use futures::future::join_all;
 use ottla_broker::{Acks, AppendCondition, ProduceEntry};

@@ -1,11 +1,13 @@
-//! What a log has after a power cut. Each start checks that it has all synced records, and no others.
+//! What a log contains after a power loss. Each start checks that the log has all synced records,
+//! and none that were never written or were truncated.
 
 use ottla_broker::Acks;
 use ottla_mutants::Mutant;
 use ottla_sim::{Cluster, Feature, HUNG, MS, SECOND, Scenario, batch};
 use ottla_types::PartitionId;
 
-/// Writes until the syncs of broker 1 go through its journal, and the active segment has room.
+/// Writes until the syncs of broker 1 go through its journal, and the active segment has free
+/// space.
 pub(crate) fn use_journal(cluster: &mut Cluster, id: PartitionId) {
     for _ in 0..4 {
         cluster.produce(id, "small");
@@ -80,7 +82,8 @@ fn a_journal_sync_that_completes_before_an_earlier_one_acknowledges_nothing() {
         .run(|cluster| {
             let id = cluster.partition();
             use_journal(cluster, id);
-            // A shard overlaps its syncs once it has seen that they are slow and steady.
+            // A shard runs several syncs at once after it has seen that their durations are long
+            // and steady.
             cluster.delay_syncs(1, 0, 4 * MS);
             cluster.produce_many(id, 40);
             cluster.hang_next_sync(1);

@@ -1,6 +1,7 @@
-//! An operator moves applications to a mirror or to a restored cluster, past one obstacle.
+//! An operator moves applications to a mirror or to a restored cluster, despite one complication.
 //!
-//! The operator's steps are in `src/recovery/`. A consumer then checks all that the report has claimed.
+//! The operator's steps are in `src/recovery/`. A consumer then checks everything that the
+//! promotion or restore has reported.
 
 use ottla_coordinator::{
     partition_for_group,
@@ -53,7 +54,8 @@ fn a_mirror_imports_the_group_offsets_of_a_topic_that_is_added_to_it_later() {
     recovery(Recovery::PlannedPromotion)
         .with(Recovery::SelectTopic)
         .tune(|params| params.delay = (5 * MS, 15 * MS))
-        // An offset is held back only in the runs where it is copied before its records.
+        // The mirror has to postpone a group's offset only in the runs that copy the offset before
+        // its records.
         .repeat(4)
         .catches(Mutant::HeldOffsetsForgotten)
         .run_recoveries();
@@ -115,7 +117,8 @@ fn cut_of(cluster: &Cluster, id: PartitionId) -> Offset {
     cluster.image().mirror_bounds(id).unwrap().end
 }
 
-/// Gives the partition that stores the script's group these replicas, of which broker 3 leads.
+/// Assigns `replicas` to the `__consumer_offsets` partition of the script's group, with broker 3 as
+/// its leader.
 fn place_coordinator(cluster: &mut Cluster, replicas: &[i32]) -> PartitionId {
     let log = PartitionId {
         partition: partition_for_group(GROUP, 2),
@@ -131,7 +134,8 @@ fn place_coordinator(cluster: &mut Cluster, replicas: &[i32]) -> PartitionId {
 #[test]
 fn a_forced_promotion_on_full_disks_truncates_the_logs_once_there_is_space() {
     for full in [&[3][..], &[1, 2, 3]] {
-        // A truncation would free the space that is reserved for a tail.
+        // Turn off buffering appends in memory: a truncation would free the disk space reserved for
+        // them.
         let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
         scenario.run_on_standby(|cluster| {
             let id = PartitionId {

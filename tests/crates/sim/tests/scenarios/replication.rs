@@ -128,7 +128,7 @@ fn a_follower_configured_without_fsync_still_syncs_if_its_leader_requires_fsync(
     });
 }
 
-/// No further append follows, which would make the follower report again.
+/// The test appends nothing further, because another append would make the follower report again.
 #[test]
 fn a_followers_sync_counts_even_if_the_new_leader_gets_its_metadata_late() {
     Scenario::default().run(|cluster| {

@@ -9,7 +9,8 @@ use ottla_types::Offset;
 
 const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
 
-/// Replaces the first segment of a topic on the stopped broker 1 by a directory, which it cannot open.
+/// Replaces the first segment of a topic on the stopped broker 1 by a directory, which it cannot
+/// open.
 fn make_unreadable(cluster: &mut Cluster, topic: &str) {
     cluster.tamper(1);
     let segment = cluster

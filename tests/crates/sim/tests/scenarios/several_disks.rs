@@ -42,7 +42,7 @@ fn wait_for_rebuild(cluster: &mut Cluster, id: PartitionId) {
     cluster.wait_in_sync(id);
 }
 
-/// Restarts broker 1 without a disk, and returns that.
+/// Restarts broker 1 without one of its disks, and returns that disk.
 pub(crate) fn restart_without(cluster: &mut Cluster, disk: usize) -> Disk {
     cluster.stop(1);
     let removed = cluster.unmount(1, disk);

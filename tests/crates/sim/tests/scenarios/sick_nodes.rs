@@ -1,9 +1,9 @@
-//! Nodes that are slow or half-connected.
+//! Nodes that are slow or partly unreachable.
 
 use ottla_mutants::Mutant;
 use ottla_sim::{Fault, FaultKind, Feature, HUNG, MS, SECOND, Scenario};
 
-/// Returns three combined nodes under load. While an injected fault lasts, writes must go on.
+/// Returns three combined nodes under load. While an injected fault lasts, writes must continue.
 fn combined() -> Scenario {
     Scenario::default()
         .with(Feature::Combined)
@@ -29,7 +29,8 @@ fn no_broker_is_demoted_if_all_disks_are_slow() {
     combined()
         .catches(Mutant::SlowWithoutComparison)
         .run(|cluster| {
-            // At the longer delay the disks' queues are deep, which is an excuse of its own.
+            // At the longer delay the disks' queues are deep, so the brokers also count as
+            // saturated, which by itself prevents a demotion.
             for delay in [30 * MS, 200 * MS] {
                 for broker in 1..=3 {
                     cluster.delay_syncs(broker, 0, delay);

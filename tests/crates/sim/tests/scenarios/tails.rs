@@ -1,4 +1,5 @@
-//! Batches that are only in a log's tail in memory, and in the journal (ADR 68).
+//! Batches that are buffered in memory and synced to the journal, but not yet in their segment (ADR
+//! 68).
 
 use std::sync::Arc;
 
@@ -104,7 +105,8 @@ fn an_undeleted_topic_has_the_appends_that_were_buffered_at_its_deletion() {
     });
 }
 
-/// The follower believes that the leader waits for fsync, as just after a change of `flush.messages`.
+/// The follower believes that the leader waits for fsync, as just after a change of
+/// `flush.messages`.
 #[test]
 fn a_leader_without_fsync_does_not_count_appends_that_a_follower_has_only_in_memory() {
     Scenario::default()
@@ -131,7 +133,8 @@ fn a_leader_without_fsync_does_not_count_appends_that_a_follower_has_only_in_mem
         });
 }
 
-/// The simulated disk fails a call from a network thread, where it would stop every connection (ADR 69).
+/// The simulated disk fails any call from a network thread, because a real one would block every
+/// connection on that thread (ADR 69).
 #[test]
 fn follower_acknowledgements_are_processed_without_disk_io_on_a_network_thread() {
     Scenario::default()

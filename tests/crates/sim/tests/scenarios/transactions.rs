@@ -41,7 +41,8 @@ fn abort(id: PartitionId, epoch: i16, coordinator_epoch: i32, sequence: u64) -> 
     )
 }
 
-/// Has broker 1 append the batches in one round, and checks the base offset or error of each.
+/// Has broker 1 append all the batches in one step of its shard, and checks the base offset or
+/// error of each.
 #[track_caller]
 fn expect<const N: usize>(
     cluster: &mut Cluster,
@@ -150,7 +151,7 @@ fn a_restarted_or_newly_elected_replica_knows_the_transactions_and_rejects_an_ol
                 cluster.kill(broker);
                 cluster.start(broker);
                 cluster.wait_in_sync(id);
-                // Broker 3 has followed all along.
+                // Broker 3 has been a follower the whole time, and has never restarted.
                 for leader in [3, broker] {
                     cluster.elect(id, leader);
                     cluster.produce(id, "plain");

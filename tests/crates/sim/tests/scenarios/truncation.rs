@@ -32,7 +32,7 @@ fn a_former_leader_removes_the_records_that_only_it_had() {
     });
 }
 
-/// The first example of KIP-101.
+/// The first data loss scenario of KIP-101.
 #[test]
 fn a_follower_keeps_the_committed_records_above_its_own_high_watermark() {
     Scenario::default()
@@ -50,7 +50,7 @@ fn a_follower_keeps_the_committed_records_above_its_own_high_watermark() {
         });
 }
 
-/// The example of KIP-279.
+/// The log divergence scenario of KIP-279.
 #[test]
 fn a_follower_truncates_a_leader_epoch_that_its_leader_never_saw() {
     Scenario::default()
@@ -127,8 +127,8 @@ fn an_emptied_replica_copies_the_whole_log_after_an_unclean_election() {
         });
 }
 
-/// Recovery writes a checkpoint for a log that ends below its checkpointed offsets. That checkpoint must
-/// also lower the offsets of a truncated log which has grown again.
+/// Recovery writes a checkpoint for a log that ends below its checkpointed offsets. That checkpoint
+/// must also lower the offsets of a truncated log which has grown again.
 #[test]
 fn two_restarts_do_not_bring_back_the_high_watermark_from_before_a_truncation() {
     Scenario::default()

@@ -126,7 +126,8 @@ fn build_graph(sources: &BTreeMap<String, String>) -> Result<Graph> {
             // Each inline module around the path takes one `super` to leave.
             let supers = path.iter().take_while(|part| *part == "super").count();
             let relative = &path[supers.min(depth)..];
-            // A name on its own is local, or has a `use` that counts for it.
+            // A path of one segment is either a local name, or has a `use` declaration that is
+            // counted instead.
             if relative.len() < 2 {
                 continue;
             }

@@ -26,7 +26,7 @@ pub(crate) struct Compaction {
     /// Whether wall clocks jump in this run, which disables the checks of compaction lag and
     /// tombstone retention.
     pub(crate) clocks_jump: bool,
-    /// Compaction passes and log refills counted so far, by node and incarnation.
+    /// Compaction passes and log re-replications counted so far, by node and incarnation.
     pub(crate) counted: BTreeMap<(usize, u32), [u64; 2]>,
 }
 

@@ -46,8 +46,9 @@ impl Checker<'_> {
         } else {
             self.trace.reach("a restore point was incomplete");
         }
-        // A point that arrives after a newer one may have expired on its way. The collector has
-        // then deleted its objects, and deletes the point in its next run.
+        // A restore point whose upload completes after that of a newer one may already have
+        // expired. Garbage collection has then deleted its objects, and deletes the restore point
+        // in its next run.
         if self
             .checks
             .remote

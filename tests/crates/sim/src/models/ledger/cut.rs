@@ -8,15 +8,17 @@ use ottla_types::PartitionId;
 use super::Ledger;
 
 impl Ledger {
-    /// Checks the logs as they are when cut at `ends`, so that recovery finishes every transaction
-    /// as its coordinator decided. Returns whether any transaction is unfinished there.
+    /// Checks that the logs, truncated to `ends`, form a consistent cut: recovery would finish
+    /// every transaction as its coordinator decided. Returns whether any transaction is unfinished
+    /// at `ends`.
     pub(crate) fn check_cut(&self, ends: &BTreeMap<PartitionId, i64>) -> Result<bool, String> {
         let has = |id: &PartitionId, offset: i64| ends.get(id).is_some_and(|end| offset < *end);
         let mut is_unfinished = false;
         for (id, history) in &self.partitions {
             for (marker, span) in history.spans() {
                 let transaction = &self.transactions[span.transaction];
-                // The job's state records in the cut, from this transaction's decision on.
+                // The job's transaction state records below `ends`, from this transaction's
+                // decision on.
                 let states = self
                     .decided_at
                     .get(&span.transaction)

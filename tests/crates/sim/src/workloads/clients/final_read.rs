@@ -41,7 +41,8 @@ impl World {
                 last_fetched_epoch: None,
             };
             if let Some(broker) = &self.nodes[node].broker
-                // The cache returns the error of each earlier download once.
+                // Retry, because the read cache returns the error of each earlier failed download
+                // once.
                 && let Some(found) = (0..4).find_map(|_| broker.fetch(&partition).ok())
                 && let FetchedRecords::Memory(bytes) = &found.records
                 && self.checker().fetched_facts(node, id, partition.offset.get(), bytes, &mut batches)

@@ -1,5 +1,5 @@
-//! Delivers further attempts of acknowledged batches, as a connection can that its producer has
-//! abandoned. No leader may store them again (guarantee `idempotent-writes`).
+//! Delivers late duplicates of acknowledged batches, as can happen on a connection that its
+//! producer has abandoned. No leader may store them again (guarantee `idempotent-writes`).
 
 use ottla_types::PartitionId;
 
@@ -34,7 +34,8 @@ impl World {
         }
     }
 
-    /// Retries the first batch of recent producers, which a leader without its state takes for new.
+    /// Retries the first batch of recent producers. A leader that lacks their state would mistake
+    /// it for a new batch.
     pub(crate) fn retry_first_batches(&mut self, id: PartitionId) {
         let all = self.clients.first_batches.get(&id).into_iter().flatten();
         for batch in Vec::from_iter(all.rev().take(PRODUCERS_MAX).cloned()) {
@@ -46,7 +47,8 @@ impl World {
     fn retry_after(&mut self, delay: Micros, id: PartitionId, batch: Vec<u8>) {
         let last_loss = self.checks.losses.epochs.get(&id).copied();
         self.after(Place::Clients, delay, move |world| {
-            // A batch that the partition has lost since would rightly be stored again.
+            // Skip a batch that the partition has since lost, because storing it again would be
+            // correct.
             if !world.clients.stopping
                 && world.checks.losses.epochs.get(&id).copied() == last_loss
                 && let Some(node) = world.leader_of(id)

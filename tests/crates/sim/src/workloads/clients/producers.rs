@@ -24,7 +24,8 @@ impl World {
             self.restart_producer_at(client, newer);
         }
         self.expire_requests(client);
-        // Some applications use a producer briefly. Its state soon exists only in old segments.
+        // Some applications use a producer only briefly. Such a producer's state soon exists only
+        // in old segments.
         if client + 1 == self.params.producers
             && self.params.mix.has(Feature::LateRetries)
             && !self.clients.stopping

@@ -91,7 +91,7 @@ fn heartbeat(
     }
 }
 
-/// Sends a heartbeat to the broker that a random broker takes for the coordinator.
+/// Asks a random broker for the coordinator, and sends a heartbeat there.
 async fn send(sim: &Sim, request: TopicHeartbeat) -> Option<Result<Assigned, GroupError>> {
     let find = |world: &mut World| {
         let asked = world.rng.index(world.nodes.len());

@@ -94,7 +94,8 @@ impl World {
         }
         self.trace.reach("strays were imported");
         self.topics.is_importing = false;
-        // The verifier knows no records that change their topic.
+        // Stop recording the history, because the verifier cannot follow records that move to
+        // another topic.
         self.clients.journal = Journal::default();
         Some(())
     }

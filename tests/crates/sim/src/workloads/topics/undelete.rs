@@ -23,16 +23,19 @@ use crate::{
 const PATIENCE: Micros = 8 * SECOND;
 
 impl World {
-    /// Deletes the clients' topic or the output of the transactions, and undeletes it after `lasts`.
+    /// Deletes the clients' topic or the output of the transactions, and undeletes it after
+    /// `lasts`.
     pub(crate) fn delete_and_undelete(&mut self, lasts: Micros, rng: &mut Rng) -> Option<()> {
         if self.topics.is_undeleting || self.has_degraded_node() {
             return None;
         }
-        // Only the clients' topic can be created again if the undelete comes too late.
+        // If the undelete comes too late, the topic is purged. Only the clients' topic can then be
+        // created again.
         let mix = &self.params.mix;
         let may_fail =
             mix.loses_records() || mix.has(FaultKind::DiskFull) || mix.has(Feature::Compaction);
-        // The check of restore points expects every marker in a log.
+        // With backups, the output topic is not deleted: the check of restore points expects every
+        // transaction marker to be in a log.
         let has_output = mix.has(Feature::Transactions) && !mix.has(Feature::Backups);
         let topic_id = if has_output && !may_fail && rng.chance(700) {
             self.delete(OUTPUT_TOPIC, Some(NEVER_MS))?
@@ -57,7 +60,8 @@ impl World {
         Some(())
     }
 
-    /// Tells the checks of the markers that deleted topics have missed, and of their purges.
+    /// Tells the checks which transaction markers the soft-deleted topics have missed, and which of
+    /// those topics were purged.
     pub(crate) fn track_soft_deleted(&mut self, before: &Image) {
         for &id in &self.transactions.output {
             if let Some(record) = self.controllers.image().soft_deleted_partition(id)
@@ -77,8 +81,8 @@ impl World {
         }
     }
 
-    /// Returns whether a partition was deleted before any electable replica had created its log. An undelete
-    /// cannot tell that from a loss.
+    /// Returns whether a partition was deleted before any electable replica had created its log. An
+    /// undelete cannot tell that case from a lost log.
     fn never_had_log(&self, deletion: Deletion, logs: &[IntactLogs]) -> bool {
         let topic = self.controllers.image().soft_deleted(deletion);
         let topic_id = deletion.topic_id;

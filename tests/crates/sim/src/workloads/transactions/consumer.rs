@@ -43,7 +43,8 @@ impl World {
                 if !replica.leads || !self.transactions.output.contains(&id) {
                     continue;
                 }
-                // The cache returns the error of each earlier download once.
+                // Retry, because the read cache returns the error of each earlier failed download
+                // once.
                 while let Some(next) = (0..4).find_map(|_| self.read_committed(node, id, position))
                 {
                     position = next;

@@ -75,7 +75,8 @@ impl World {
         Some(())
     }
 
-    /// Starts a producer. A rival exits when it is fenced; the job's main producer restarts.
+    /// Starts a producer. A rival, which is a second instance with the same transactional id, exits
+    /// when it is fenced. The job's main producer restarts instead.
     fn start_producer(&mut self, job: Job, is_rival: bool) {
         self.transactions.running += 1;
         let rng = Rng::new(self.rng.draw());

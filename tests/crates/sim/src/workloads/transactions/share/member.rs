@@ -57,8 +57,9 @@ pub(super) async fn run(sim: Sim, member: u64, mut rng: Rng) {
         sim.sleep(rng.between(1, 60) * MS).await;
         let mut fetch = fetches[index].clone();
         let choose_broker = move |world: &mut World| {
-            // Each lost acknowledgement holds the window of 100 records until its lock expires, so a long
-            // backlog would outlast the drain.
+            // Each lost acknowledgement blocks the window of 100 records until its lock expires.
+            // With lost acknowledgements at the end of a run, a long backlog would not be consumed
+            // in time.
             let is_draining = world.transactions.queue.draining_since.is_some();
             // Stale metadata keeps a member on a deposed leader, or sends it back to one.
             if world.rng.chance(100) && !is_draining {
