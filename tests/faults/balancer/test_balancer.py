@@ -36,7 +36,8 @@ RACKS = {1: "a", 2: "a", 3: "b", 4: "b", 5: "c", 6: "c"}
 #: A copy is not throttled below `min.insync.replicas`, so a round must leave some moving partitions above it.
 FAULTS = [
     "kill controller for 2s and kill 5 for 1s after 2s and cut 4 for 3s after 1s and freeze leader for 3s after 2s",
-    # All partitions of broker 5 may have a replica on the controller, so their target is cut off for longer than it.
+    # All partitions of broker 5 may have a replica on the controller, so broker 6, to which they move, is isolated for
+    # longer than the controller.
     "cut 6 for 7s and cut controller for 4s and kill 6 for 1s after 10s",
     "kill 6 for 1s and freeze controller for 3s after 1s and cut-replication 4 for 3s after 1s",
     "kill 4 for 1s and kill controller for 1s and cut leader for 3s after 2s",
@@ -139,7 +140,9 @@ def rig(request: pytest.FixtureRequest, binary: Path, workspace: Path) -> Iterat
 
 @pytest.mark.alone
 @pytest.mark.isolated("net", "mount")
-def test_growing_losing_draining_and_a_failed_disk_under_chaos(rig: Rig, workspace: Path, console: Console) -> None:
+def test_the_balancer_handles_added_lost_and_drained_brokers_and_a_failed_disk_under_chaos(
+    rig: Rig, workspace: Path, console: Console
+) -> None:
     cluster = rig.cluster
 
     def strike_while_moving() -> None:
@@ -218,7 +221,9 @@ def test_growing_losing_draining_and_a_failed_disk_under_chaos(rig: Rig, workspa
     assert "broker 5 is lost" in events and "broker 6 was decommissioned" in events
 
 
-def test_a_drain_is_cancelled_and_survives_a_failover(start_cluster: Start, workspace: Path) -> None:
+def test_a_broker_drain_can_be_cancelled_and_survives_a_controller_failover(
+    start_cluster: Start, workspace: Path
+) -> None:
     slow = {"ottla.balancer.bytes.per.second": "20000", "ottla.balancer.moves.max": "2"}
     cluster = start_cluster({**SETTINGS, **slow}, brokers=4, controllers=3)
 
@@ -259,7 +264,7 @@ def test_a_drain_is_cancelled_and_survives_a_failover(start_cluster: Start, work
     assert any(4 in it.isr for it in layout(cluster))
 
 
-def test_maintenance_cordon_and_replication_factor(start_cluster: Start) -> None:
+def test_replication_factor_changes_respect_maintenance_mode_and_cordoned_brokers(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, controllers=1)
     cluster.cli.run("topic create orders -p 6 -r 1")
     written = tagged.write(cluster, "orders", "before")

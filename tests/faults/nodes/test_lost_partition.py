@@ -1,4 +1,7 @@
-"""Deletes one partition's directory on a running node. Only that replica may go offline (guarantee `disk-failure-isolation`)."""
+"""Deletes one partition's directory on a running node. Only that replica may go offline.
+
+See the guarantee `disk-failure-isolation`.
+"""
 
 import shutil
 import time
@@ -20,7 +23,7 @@ _OFFLINE = "kafka_log_logmanager_offlinelogdirectorycount"
 _SEGMENT_MS = "1000"
 
 
-def test_lost_partition(world: World) -> None:
+def test_deleting_a_partition_directory_takes_only_that_replica_offline(world: World) -> None:
     """The leader's directory of one partition is deleted while the node is running."""
     cluster = world.cluster()
     with under_load(world, cluster, TOPIC, PARTITIONS, RATE, config={"segment.ms": _SEGMENT_MS}) as load:
@@ -57,4 +60,6 @@ def _restart(world: World, cluster: OttlaProcesses, node: int) -> None:
     address, fields = place.address, requests.metadata(TOPIC)
     first = until("a response after the restart", 30, lambda: raw.try_call(address, "Metadata", 4, 30, **fields))
     partitions = raw.described(first)
-    world.check(len(partitions) == PARTITIONS, "consistent-metadata", f"the first response after the restart lists {partitions}")
+    world.check(
+        len(partitions) == PARTITIONS, "consistent-metadata", f"the first response after the restart lists {partitions}"
+    )

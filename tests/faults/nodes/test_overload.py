@@ -1,4 +1,5 @@
-"""One of three equally limited nodes has more work than it can do. It is saturated, and not demoted (guarantee `slow-nodes-demoted`).
+"""One of three equally limited nodes has more work than it can do. It is saturated, and not demoted (guarantee
+`slow-nodes-demoted`).
 
 `OVERLOAD_SECONDS` sets the duration of each load.
 """
@@ -54,7 +55,7 @@ def _wait_saturated(world: World, cluster: LocalCluster) -> None:
 
 
 @pytest.mark.parametrize("load", _LOADS)
-def test_a_broker_with_more_clients_keeps_its_roles(world: World, load: str) -> None:
+def test_a_broker_that_is_overloaded_by_clients_is_not_demoted(world: World, load: str) -> None:
     with _serving(world) as cluster, ExitStack() as stack:
         topics.assign(cluster.bootstrap, "busy", [[_BUSY]] * 12, {"min.insync.replicas": "1"})
         _bench(cluster, "produce --rate 100 --duration 1s")
@@ -79,7 +80,9 @@ def test_the_quorum_works_while_all_disks_are_saturated(world: World) -> None:
             assert not running.done(), "the load ended before the first health check"
             while not running.done():
                 cluster.cli.run("cluster health")
-                world.check("no contact with the controller quorum" not in cluster.logs(), "slow-nodes-demoted", "it was lost")
+                world.check(
+                    "no contact with the controller quorum" not in cluster.logs(), "slow-nodes-demoted", "it was lost"
+                )
             running.result()
 
 

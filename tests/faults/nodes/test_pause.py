@@ -1,4 +1,7 @@
-"""Pauses a node for longer than the broker session timeout, then resumes it with stale state (guarantee `epoch-fencing`)."""
+"""Pauses a node for longer than the broker session timeout, then resumes it with stale state.
+
+See the guarantee `epoch-fencing`.
+"""
 
 import signal
 import time
@@ -30,7 +33,7 @@ _GROUP = "paused-group"
 _SHORT_TIMEOUTS = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
 
 
-def test_pause(world: World) -> None:
+def test_a_paused_leader_is_replaced_and_loses_nothing_when_it_resumes(world: World) -> None:
     """Pauses, for 5 s, a leader that is not the active controller."""
     cluster = world.cluster()
     with under_load(world, cluster, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
@@ -53,7 +56,7 @@ def test_pause(world: World) -> None:
         flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
-def test_pause_controller(world: World) -> None:
+def test_a_paused_active_controller_is_replaced_and_loses_nothing_when_it_resumes(world: World) -> None:
     """Pauses the active controller for 5 s."""
     cluster = world.cluster()
     with under_load(world, cluster, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
@@ -85,7 +88,7 @@ def test_brokers_follow_the_successor_of_a_paused_controller(world: World) -> No
         world.verdict()
 
 
-def test_a_controller_does_not_blame_brokers_for_its_own_pause(world: World) -> None:
+def test_a_controller_fences_no_broker_for_heartbeats_missed_during_its_own_pause(world: World) -> None:
     with world.cluster(controllers=1) as cluster:
         with _paused(world, cluster, 101):
             pass
@@ -95,7 +98,7 @@ def test_a_controller_does_not_blame_brokers_for_its_own_pause(world: World) -> 
         world.verdict()
 
 
-def test_pause_coordinator(world: World) -> None:
+def test_a_group_coordinator_returns_no_stale_offsets_after_a_pause(world: World) -> None:
     """Pauses a group coordinator. After resuming, it must not return stale committed offsets."""
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, 1)
@@ -115,7 +118,9 @@ def test_pause_coordinator(world: World) -> None:
                 world.measure("a commit succeeded elsewhere after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
                 witness = next(node for node in cluster.node_ids if node != coordinator)
                 successor = _coordinator(cluster, witness)
-                world.check(successor != coordinator, "committed-offsets-survive", "the paused node is named as coordinator")
+                world.check(
+                    successor != coordinator, "committed-offsets-survive", "the paused node is named as coordinator"
+                )
                 early.send("OffsetFetch", 5, **fetch)
             late.send("OffsetFetch", 5, **fetch)
             for name, connection in (("sent during the pause", early), ("sent after the pause", late)):
@@ -183,7 +188,11 @@ def _check_not_stale(world: World, stale: Client, end: int) -> None:
     code, offset = requests.listed_offset(response) if response else (-1, -1)
     world.step(f"ListOffsets sent during the pause: error {code}, offset {offset}; the new leader returned {end}")
     old = response is not None and code == 0 and offset < end
-    world.check(not old, "epoch-fencing, monotonic-offsets", f"the old leader returned end offset {offset} after clients saw {end}")
+    world.check(
+        not old,
+        "epoch-fencing, monotonic-offsets",
+        f"the old leader returned end offset {offset} after clients saw {end}",
+    )
 
 
 def _is_led_without(others: list[tuple[str, int]], victim: int) -> bool:

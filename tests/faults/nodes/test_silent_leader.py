@@ -1,4 +1,7 @@
-"""The surviving brokers prompt clients to leave a frozen leader (ADR 41), and still list a fenced one (ADR 54)."""
+"""The surviving brokers make clients refresh metadata when a leader freezes, and still list a fenced broker.
+
+See ADR 41 and ADR 54.
+"""
 
 import itertools
 import time
@@ -21,7 +24,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timed]
 
 TOPIC, PARTITIONS, RATE = "silent", 3, 60.0
 _LIMIT_S = 60
-#: Longer than every wait of the test, so that only a prompt can make the clients leave the frozen node.
+#: Longer than every wait of the test, so that only a metadata refresh hint can make clients leave the frozen node.
 _NO_TIMEOUT = {"socket.timeout.ms": 300_000}
 _producer_ids = itertools.count(1 << 40)
 
@@ -48,7 +51,7 @@ def test_a_librdkafka_producer_leaves_a_frozen_leader(world: World, is_controlle
 
 
 @pytest.mark.parametrize("fault", ["pause", "kill", "stop"])
-def test_who_is_prompted(world: World, fault: str) -> None:
+def test_only_clients_that_need_it_get_a_metadata_refresh_hint_after_a_leader_freezes(world: World, fault: str) -> None:
     with world.cluster() as cluster, ExitStack() as stack:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         topics.create(cluster.bootstrap, "unrelated", 1)
@@ -97,7 +100,7 @@ def test_who_is_prompted(world: World, fault: str) -> None:
         assert not fetch("new")
 
 
-def test_a_write_that_waited_for_the_frozen_node_carries_the_prompt(world: World) -> None:
+def test_a_produce_that_waited_for_a_frozen_broker_returns_a_metadata_refresh_hint(world: World) -> None:
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         led = {state.leader: index for index, state in topics.wait_in_sync(cluster, TOPIC).items()}
@@ -114,7 +117,9 @@ def test_a_write_that_waited_for_the_frozen_node_carries_the_prompt(world: World
 
 
 @pytest.mark.parametrize("fault", ["kill", "stop"])
-def test_producers_and_consumers_see_a_fenced_broker_for_9_s(world: World, fault: str) -> None:
+def test_metadata_responses_to_producers_and_consumers_list_a_fenced_broker_for_9_seconds(
+    world: World, fault: str
+) -> None:
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
 

@@ -33,7 +33,7 @@ def test_lines_of_standard_input_and_of_files_become_records(cli: Cli) -> None:
     equal(cli.lines(topic), ["a", "", "last without an end", "b", "c", "d"], "the topic")
 
 
-def test_keys_headers_and_partitions_are_set(cli: Cli) -> None:
+def test_the_produce_command_sets_keys_headers_and_partitions(cli: Cli) -> None:
     topic = cli.topic("keys")
     cli.run("produce", topic, "-K", ":", "-H", "source=test", "--null", "NULL", stdin="k1:v:1\nk2:NULL\n")
     cli.run("produce", topic, "--key", "fixed", "--partition", 2, stdin="v3\n")
@@ -46,7 +46,7 @@ def test_keys_headers_and_partitions_are_set(cli: Cli) -> None:
     cli.run("produce", topic, "--partition", 9, stdin="x\n", code=3)
 
 
-def test_every_acknowledgement_and_every_codec_works(cli: Cli) -> None:
+def test_produce_works_with_every_acks_setting_and_compression_codec(cli: Cli) -> None:
     topic = cli.topic("codecs", 1)
     lines = "".join(f"{'compressible ' * 20}{n}\n" for n in range(200))
     expected = 0
@@ -80,7 +80,7 @@ def test_binary_records_survive_base64_and_json(cli: Cli) -> None:
     equal(content(copied)[1]["timestamp"], 1_600_000_000_123, "timestamp")
 
 
-def test_a_malformed_line_stops_the_command(cli: Cli) -> None:
+def test_a_malformed_input_line_stops_the_produce_command(cli: Cli) -> None:
     topic = cli.topic("broken", 1)
     done = cli.run("produce", topic, "-i", "json", stdin='{"value":"a"}\n{"vlaue":"b"}\n{"value":"c"}\n', code=1)
     contains(done.err, ["line 2 of standard input", "vlaue"], "the message")
@@ -113,7 +113,7 @@ def test_an_interrupt_flushes_the_lines_read_so_far(cli: Cli) -> None:
     equal(cli.lines(topic), ["one", "two"], "lines typed are sent without waiting for more")
 
 
-def test_a_long_run_shows_its_progress_on_a_terminal_only(cli: Cli) -> None:
+def test_produce_shows_its_progress_only_on_a_terminal(cli: Cli) -> None:
     topic = cli.topic("bar", 1)
     ours, theirs = pty.openpty()
     running = cli.start("produce", topic, stdin=subprocess.PIPE, stderr=theirs)

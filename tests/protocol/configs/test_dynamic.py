@@ -1,4 +1,4 @@
-"""Every dynamic broker key is accepted at Kafka's scopes and described, and the coordinators follow their limit."""
+"""Every dynamic broker key is accepted at Kafka's scopes and described, and coordinators apply changed limits."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -25,13 +25,13 @@ from protocol.configs.bench import rows
 
 _ONE, _ALL, _LISTENER = (BROKER, "1"), (BROKER, ""), "listener.name.plaintext."
 _INVALID_CONFIG, _INVALID_REQUEST = 40, 42
-#: Kafka changes these only with a listener's prefix.
+#: Kafka changes these keys only with a listener's prefix.
 _STORES = ("ssl.key.", "ssl.keystore.", "ssl.truststore.")
-#: Kafka accepts a listener's value of these also as a cluster-wide default.
+#: Kafka accepts a listener's value of these keys also as a cluster-wide default.
 _LISTENER_LIMITS = ("max.connections", "max.connection.creation.rate", "num.network.threads")
-#: A change of these needs a restart, so only their current value is accepted.
+#: A change of these keys needs a restart, so only their current value is accepted.
 _STATIC = ("listeners", "listener.security.protocol.map")
-#: The controllers read these, so they cannot differ between brokers.
+#: The controllers read these keys, so their values cannot differ between brokers.
 _ONLY_FOR_ALL = {"min.insync.replicas": _INVALID_CONFIG, "ottla.partitions.max": _INVALID_REQUEST}
 _SAMPLES = {"long": "600000", "int": "1"}
 
@@ -92,7 +92,7 @@ def test_every_dynamic_key_is_accepted_and_described(requests: ConfigRequests) -
         assert requests.alter_incrementally([(resource, changes)]) == [0]
 
 
-def test_only_a_change_without_effect_gets_a_warning(node: OttlaProcesses, requests: ConfigRequests) -> None:
+def test_only_a_config_change_without_effect_logs_a_warning(node: OttlaProcesses, requests: ConfigRequests) -> None:
     def warnings() -> str:
         return "".join(line for line in node.log(1).splitlines() if "without effect" in line)
 
@@ -103,13 +103,15 @@ def test_only_a_change_without_effect_gets_a_warning(node: OttlaProcesses, reque
     assert 'key="log.retention.ms"' not in warnings() and "hunter2" not in node.log(1)
 
 
-def test_listeners_cannot_change(requests: ConfigRequests) -> None:
+def test_listeners_cannot_be_changed_dynamically(requests: ConfigRequests) -> None:
     for op in (SET, SUBTRACT):
         assert _alter(requests, _ONE, "listeners", "PLAINTEXT://:9092", op) == _INVALID_REQUEST
 
 
 @pytest.mark.parametrize("level", ["topic", "broker", "cluster"])
-def test_coordinators_follow_max_message_bytes(node: OttlaProcesses, requests: ConfigRequests, level: str) -> None:
+def test_coordinators_respect_the_max_message_bytes_of_their_topic(
+    node: OttlaProcesses, requests: ConfigRequests, level: str
+) -> None:
     client, group = Client(node.address(1)), Group(node.bootstrap, f"classic-{level}", "t")
     names = [f"{number}-".ljust(200, "x") for number in range(50)]
     assert not errors(Member(client, level, ["t"]).join())

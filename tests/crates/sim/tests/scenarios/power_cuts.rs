@@ -1,11 +1,13 @@
-//! What a log has after a power cut. Each start checks that it has all synced records, and no others.
+//! What a log contains after a power loss. Each start checks that the log has all synced records,
+//! and none that were never written or were truncated.
 
 use ottla_broker::Acks;
 use ottla_mutants::Mutant;
 use ottla_sim::{Cluster, Feature, HUNG, MS, SECOND, Scenario, batch};
 use ottla_types::PartitionId;
 
-/// Writes until the syncs of broker 1 go through its journal, and the active segment has room.
+/// Writes until the syncs of broker 1 go through its journal, and the active segment has free
+/// space.
 pub(crate) fn use_journal(cluster: &mut Cluster, id: PartitionId) {
     for _ in 0..4 {
         cluster.produce(id, "small");
@@ -21,7 +23,7 @@ pub(crate) fn single_node() -> Scenario {
 }
 
 #[test]
-fn a_record_that_only_the_journal_has_synced_survives() {
+fn a_record_that_is_synced_only_in_the_journal_survives_a_power_loss() {
     single_node()
         .repeat(4)
         .catches(Mutant::JournalNotSynced)
@@ -37,7 +39,7 @@ fn a_record_that_only_the_journal_has_synced_survives() {
 
 /// On btrfs, the sync of the journal does not make the new segment's directory entry durable.
 #[test]
-fn a_record_survives_although_the_power_cut_undoes_the_roll_of_its_segment() {
+fn a_record_survives_although_a_power_loss_undoes_the_roll_of_its_segment() {
     single_node()
         .repeat(4)
         .catches(Mutant::RolledSegmentNotReplayed)
@@ -54,7 +56,7 @@ fn a_record_survives_although_the_power_cut_undoes_the_roll_of_its_segment() {
 }
 
 #[test]
-fn the_record_of_a_quiet_partition_survives_the_reuse_of_its_journal_file() {
+fn a_record_of_an_idle_partition_survives_the_reuse_of_its_journal_file() {
     single_node()
         .tune(|params| params.segment_bytes = 1 << 20)
         .repeat(4)
@@ -72,7 +74,7 @@ fn the_record_of_a_quiet_partition_survives_the_reuse_of_its_journal_file() {
 }
 
 #[test]
-fn a_sync_that_overtakes_an_earlier_one_acknowledges_nothing() {
+fn a_journal_sync_that_completes_before_an_earlier_one_acknowledges_nothing() {
     single_node()
         .tune(|params| params.segment_bytes = 1 << 20)
         .repeat(4)
@@ -80,7 +82,8 @@ fn a_sync_that_overtakes_an_earlier_one_acknowledges_nothing() {
         .run(|cluster| {
             let id = cluster.partition();
             use_journal(cluster, id);
-            // A shard overlaps its syncs once it has seen that they are slow and steady.
+            // A shard runs several syncs at once after it has seen that their durations are long
+            // and steady.
             cluster.delay_syncs(1, 0, 4 * MS);
             cluster.produce_many(id, 40);
             cluster.hang_next_sync(1);
@@ -94,7 +97,7 @@ fn a_sync_that_overtakes_an_earlier_one_acknowledges_nothing() {
 }
 
 #[test]
-fn a_torn_batch_is_removed() {
+fn a_partly_written_batch_is_removed_after_a_power_loss() {
     single_node()
         .tune(|params| params.segment_bytes = 1 << 20)
         .configure(|config| config.flush_window_bytes_min = 1 << 20)
@@ -117,7 +120,7 @@ fn a_torn_batch_is_removed() {
 }
 
 #[test]
-fn without_fsync_a_high_watermark_from_before_a_power_cut_covers_no_later_record() {
+fn without_fsync_a_high_watermark_saved_before_a_power_loss_does_not_commit_newer_records() {
     Scenario::default()
         .with(Feature::PageMode)
         .with(Feature::TwoReplicas)

@@ -126,7 +126,8 @@ fn build_graph(sources: &BTreeMap<String, String>) -> Result<Graph> {
             // Each inline module around the path takes one `super` to leave.
             let supers = path.iter().take_while(|part| *part == "super").count();
             let relative = &path[supers.min(depth)..];
-            // A name on its own is local, or has a `use` that counts for it.
+            // A path of one segment is either a local name, or has a `use` declaration that is
+            // counted instead.
             if relative.len() < 2 {
                 continue;
             }
@@ -415,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_parent_defines_belongs_to_no_sibling() {
+    fn importing_an_item_of_the_parent_module_is_no_dependency_on_a_sibling() {
         for source in ["use super::Shared;", "use crate::log::Shared;"] {
             assert_eq!(nested_cycle(source), None, "{source}");
         }
