@@ -10,6 +10,9 @@ def test_orders_survive_the_loss_of_their_leader(ottla):
         producer.produce("orders", "before", partition=0)
         assert producer.flush(60) == 0
         ottla.kill_leader("orders", partition=0)
+        producer.produce("orders", "during", partition=0)
+        assert producer.flush(60) == 0
+        ottla.heal()
         producer.produce("orders", "after", partition=0)
         assert producer.flush(60) == 0
     assert ottla.verdict()
