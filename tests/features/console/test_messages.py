@@ -82,6 +82,17 @@ def test_filters_and_exact_numbers(shared_cluster: OttlaProcesses, site: Site) -
     assert download(site, "ids", key="k")[0]["value"] == {"order": {"id": _BIG}}
 
 
+def test_numbers_are_compared_and_an_unknown_operator_is_an_error(shared_cluster: OttlaProcesses, site: Site) -> None:
+    low, high = (json.dumps({"amount": amount}) for amount in (800, 801))
+    records = [dict(value=low, headers={"tries": "1"}), dict(value=high, headers={"tries": "10"})]
+    fill(shared_cluster, "amounts", records)
+    for query in ({"field": "amount>800"}, {"field": "amount != 800"}, {"header": "tries>=2"}):
+        assert search(site, "amounts", **query) == [high], query
+    for query in ({"field": "amount=>800"}, {"field": "amount>many"}, {"header": "a=1 and b=2"}):
+        rejected = site.get("topics/amounts/messages", **query)
+        assert rejected.status == 400 and "Write one condition" in rejected.text, query
+
+
 @pytest.mark.quick
 def test_records_and_filters_are_escaped(shared_cluster: OttlaProcesses, site: Site) -> None:
     fill(shared_cluster, "markup", [dict(key=_MARKUP, value=_MARKUP, headers={_MARKUP: _MARKUP})])

@@ -9,7 +9,12 @@ use axum::{
 use ottla_client::IsolationLevel;
 use serde::{Deserialize, Serialize};
 
-use crate::{context::Context, error::PageError, format::parse_time, state::Console};
+use crate::{
+    context::Context,
+    error::PageError,
+    format::{self, parse_time},
+    state::Console,
+};
 
 /// The fields of the re-send form, which a URL may have besides those of the search.
 const RESEND_FIELDS: [&str; 5] = ["cursor", "destination", "keep_headers", "confirmed", "rest"];
@@ -43,9 +48,9 @@ pub(super) struct Search {
     pub(super) q: String,
     /// The whole key.
     pub(super) key: String,
-    /// `name` or `name=value`.
+    /// A condition on a header, such as `source`, `source=web` or `attempts>3`.
     pub(super) header: String,
-    /// `path.to.field` or `path.to.field=value`.
+    /// A condition on a field of the value, such as `customer.id=42` or `amount>800`.
     pub(super) field: String,
     pub(super) order: Order,
     pub(super) partition: Option<i32>,
@@ -76,6 +81,12 @@ impl Search {
             ));
         }
         Ok(times)
+    }
+
+    /// Returns how `to` was understood, or `None` if it is empty. A year or a time in Unix seconds
+    /// is a valid number of milliseconds in 1970, so an empty result shows this time.
+    pub(super) fn end_time(&self) -> Option<String> {
+        parse_time(&self.to).ok().map(format::time)
     }
 
     pub(super) fn isolation(&self) -> IsolationLevel {

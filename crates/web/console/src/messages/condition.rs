@@ -1,0 +1,356 @@
+//! Parses and evaluates a header or field filter, such as `customer.id=42` or `amount > 800`.
+//!
+//! Text that looks like another query language is an error, because searching for it literally
+//! would find nothing and not say why. In double quotes, any name or value is taken literally.
+
+use std::{cmp::Ordering, collections::BTreeMap};
+
+use memchr::memmem::Finder;
+use ottla_records::Record;
+use serde_json::value::RawValue;
+
+use super::number::Number;
+
+/// Shown with every error of [`Condition::parse`].
+pub(super) const SYNTAX: &str = "Write one condition: a name such as customer.id, optionally \
+    followed by =, !=, <, <=, > or >= and a value. Put a name or value with special characters in \
+    double quotes, as in note=\"a=1 and b=2\".";
+
+/// Maximum number of objects and arrays through which a field is looked up.
+const DEPTH_MAX: usize = 32;
+const OPERATOR_CHARACTERS: [char; 5] = ['=', '!', '<', '>', '~'];
+
+/// A condition on the headers or JSON fields that have one name.
+pub(super) struct Condition {
+    /// The name of a header, or the path of a field with dots between its parts.
+    name: String,
+    test: Test,
+}
+
+enum Test {
+    Exists,
+    Equal(Literal),
+    /// The name exists, and none of its values equals the literal.
+    NotEqual(Literal),
+    /// Some value is a number, and `accepts` holds for its order relative to `bound`.
+    Compare {
+        accepts: fn(Ordering) -> bool,
+        bound: Number,
+    },
+}
+
+/// The right side of `=` or `!=`.
+struct Literal {
+    text: Box<Finder<'static>>,
+    /// Set for an unquoted number, which also equals a JSON number in another notation.
+    number: Option<Number>,
+}
+
+impl Condition {
+    /// Parses `NAME` or `NAME OPERATOR VALUE`. The error is a sentence for the user.
+    pub(super) fn parse(text: &str) -> Result<Condition, &'static str> {
+        let (name, rest) = parse_name(text.trim())?;
+        let rest = rest.trim_start();
+        let value = rest.trim_start_matches(OPERATOR_CHARACTERS);
+        let operator = &rest[..rest.len() - value.len()];
+        let value = value.trim_start();
+        let compare = |accepts: fn(Ordering) -> bool| {
+            let bound = Number::parse(value).ok_or("This operator needs a number on its right.");
+            bound.map(|bound| Test::Compare { accepts, bound })
+        };
+        let test = match operator {
+            "" if value.is_empty() => Test::Exists,
+            "=" | "==" => Test::Equal(Literal::parse(value)?),
+            "!=" => Test::NotEqual(Literal::parse(value)?),
+            "<" => compare(Ordering::is_lt)?,
+            "<=" => compare(Ordering::is_le)?,
+            ">" => compare(Ordering::is_gt)?,
+            ">=" => compare(Ordering::is_ge)?,
+            _ => return Err("The operator is not known."),
+        };
+        Ok(Condition { name, test })
+    }
+
+    pub(super) fn matches_header(&self, record: &Record<'_>) -> bool {
+        let values = || {
+            let headers = record.headers.iter();
+            let named = headers.filter(|header| header.key == self.name.as_bytes());
+            named.map(|header| header.value)
+        };
+        let exists = || values().next().is_some();
+        let has_equal = |literal: &Literal| {
+            values()
+                .flatten()
+                .any(|value| equals(value, literal.text.needle()))
+        };
+        match &self.test {
+            Test::Exists => exists(),
+            Test::Equal(literal) => has_equal(literal),
+            Test::NotEqual(literal) => exists() && !has_equal(literal),
+            Test::Compare { accepts, bound } => values()
+                .flatten()
+                .filter_map(|value| number_in(str::from_utf8(value).ok()?))
+                .any(|number| accepts(number.compare(bound))),
+        }
+    }
+
+    pub(super) fn matches_json(&self, json: &[u8]) -> bool {
+        let any_value = |test: &dyn Fn(&str) -> bool| {
+            str::from_utf8(json).is_ok_and(|json| any_value_at(json.trim(), &self.name, 0, test))
+        };
+        let exists = || any_value(&|_| true);
+        let has_equal = |literal: &Literal| {
+            literal.may_occur_in(json) && any_value(&|value| literal.equals_json(value))
+        };
+        match &self.test {
+            Test::Exists => exists(),
+            Test::Equal(literal) => has_equal(literal),
+            Test::NotEqual(literal) => exists() && !has_equal(literal),
+            Test::Compare { accepts, bound } => any_value(&|value| {
+                number_in(value).is_some_and(|number| accepts(number.compare(bound)))
+            }),
+        }
+    }
+}
+
+/// Returns the name at the start of a condition, and the text after the name.
+fn parse_name(text: &str) -> Result<(String, &str), &'static str> {
+    if text.starts_with('"') {
+        return parse_quoted(text);
+    }
+    let (name, rest) = text.split_at(text.find(OPERATOR_CHARACTERS).unwrap_or(text.len()));
+    let name = name.trim_end();
+    if name.is_empty() {
+        return Err("The name is missing.");
+    }
+    let has_space = name.contains(char::is_whitespace);
+    let uses_colon_as_operator = rest.is_empty() && name.contains(':');
+    if has_space || uses_colon_as_operator {
+        return Err("The operator is not known, or the name needs double quotes.");
+    }
+    let is_json_path = name.starts_with("$.") || name.contains(['[', ']', '*']);
+    if is_json_path || name.contains(['"', '\'']) || name.split('.').any(str::is_empty) {
+        return Err("A path is names with dots between them, and needs no index for an array.");
+    }
+    Ok((name.to_owned(), rest))
+}
+
+/// Returns the contents of the JSON string at the start of `text`, and the text after the string.
+fn parse_quoted(text: &str) -> Result<(String, &str), &'static str> {
+    let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
+    match strings.next() {
+        Some(Ok(contents)) => Ok((contents, &text[strings.byte_offset()..])),
+        Some(Err(_)) | None => Err("The text in double quotes is not a valid JSON string."),
+    }
+}
+
+impl Literal {
+    fn parse(text: &str) -> Result<Literal, &'static str> {
+        const SEVERAL: &str = "A filter cannot combine several conditions or values.";
+        let literal = |text: &str, number| Literal {
+            text: Box::new(Finder::new(text).into_owned()),
+            number,
+        };
+        if text.starts_with('"') {
+            let (contents, rest) = parse_quoted(text)?;
+            return rest
+                .is_empty()
+                .then(|| literal(&contents, None))
+                .ok_or(SEVERAL);
+        }
+        if text.starts_with(OPERATOR_CHARACTERS) {
+            return Err("The operator is not known.");
+        }
+        if text.starts_with('\'') {
+            return Err("Use double quotes instead of single quotes.");
+        }
+        if text.starts_with('*') || text.ends_with('*') {
+            return Err("There are no wildcards.");
+        }
+        let is_conjunction = |word: &str| matches!(&*word.to_lowercase(), "and" | "or");
+        let has_conjunction = text.split_whitespace().skip(1).any(is_conjunction)
+            || text.contains("&&")
+            || text.contains("||");
+        let has_second_condition =
+            text.contains(['=', '<', '>']) && text.contains([' ', ',', ';', '&', '|']);
+        if has_conjunction || has_second_condition {
+            return Err(SEVERAL);
+        }
+        Ok(literal(text, Number::parse(text)))
+    }
+
+    /// A cheap test that spares most records the parsing: unless `json` has escape sequences, text
+    /// must appear in it literally. A number may be written in another notation.
+    fn may_occur_in(&self, json: &[u8]) -> bool {
+        self.number.is_some()
+            || self.text.find(json).is_some()
+            || memchr::memchr(b'\\', json).is_some()
+    }
+
+    fn equals_json(&self, value: &str) -> bool {
+        equals(value.as_bytes(), self.text.needle())
+            || (self.number.is_some() && Number::parse(value) == self.number)
+    }
+}
+
+/// Reads a number, or a JSON string that holds a number, which is how Protobuf writes an int64.
+fn number_in(value: &str) -> Option<Number> {
+    let contents = value
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
+    Number::parse(contents.unwrap_or(value))
+}
+
+/// Returns whether `test` holds for the JSON text of some value at `path`. In an array, every
+/// element is tried.
+fn any_value_at(json: &str, path: &str, depth: usize, test: &dyn Fn(&str) -> bool) -> bool {
+    if path.is_empty() && test(json) {
+        return true;
+    }
+    let descend = |child: &RawValue, path: &str| {
+        depth < DEPTH_MAX && any_value_at(child.get(), path, depth + 1, test)
+    };
+    if json.starts_with('[') {
+        let items: Vec<&RawValue> = serde_json::from_str(json).unwrap_or_default();
+        return items.into_iter().any(|item| descend(item, path));
+    }
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json).unwrap_or_default();
+    // Field names are matched as prefixes of the path, because a name can contain dots.
+    fields
+        .into_iter()
+        .any(|(name, child)| match path.strip_prefix(&name) {
+            Some("") => descend(child, ""),
+            Some(rest) => rest
+                .strip_prefix('.')
+                .is_some_and(|rest| descend(child, rest)),
+            None => false,
+        })
+}
+
+/// Returns whether `data` is `wanted`, or is a JSON string whose contents are `wanted`.
+pub(super) fn equals(data: &[u8], wanted: &[u8]) -> bool {
+    data == wanted
+        || (data.starts_with(b"\"")
+            && serde_json::from_slice::<String>(data).is_ok_and(|text| text.as_bytes() == wanted))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(json: &str, matching: &[&str], not_matching: &[&str]) {
+        let matches = |text: &str| {
+            Condition::parse(text)
+                .unwrap()
+                .matches_json(json.as_bytes())
+        };
+        for text in matching {
+            assert!(matches(text), "{text}");
+        }
+        for text in not_matching {
+            assert!(!matches(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn fields_match_exactly_through_arrays_escapes_and_dotted_names() {
+        check(
+            r#" {"id": 9007199254740993, "to": {"city": "K\u00f6ln"}, "a.b": [{"c": [1, null]}]}"#,
+            &[
+                "id=9007199254740993",
+                "to.city = Köln",
+                "to.city",
+                "a.b.c=1",
+                "a.b.c=null",
+            ],
+            &[
+                "id=9007199254740992",
+                "id=900",
+                "city",
+                "tocity",
+                "to.city=",
+                "a.b.c=2",
+            ],
+        );
+    }
+
+    #[test]
+    fn ordering_operators_match_only_numbers_and_strings_that_hold_a_number() {
+        check(
+            r#"{"amount": 800.0, "id": "9007199254740993", "name": "x", "sizes": [1, 5]}"#,
+            &[
+                "amount>799",
+                "amount >= 800",
+                "amount<=8e2",
+                "id>9007199254740992",
+                "sizes>4",
+            ],
+            &[
+                "amount>800",
+                "amount<800",
+                "id>9007199254740993",
+                "name>0",
+                "name<=0",
+                "none<1",
+            ],
+        );
+    }
+
+    #[test]
+    fn not_equal_needs_the_field_and_no_equal_value_in_it() {
+        check(
+            r#"{"amount": 800.0, "tags": ["a", "b"]}"#,
+            &["amount=800", "amount==800", "amount != 1", "tags!=c"],
+            &["amount!=800", "tags!=a", "none!=1"],
+        );
+    }
+
+    #[test]
+    fn double_quotes_make_special_characters_searchable() {
+        check(
+            r#"{"a > b": "=1 and b=2", "token": "YQ==", "state": "OR"}"#,
+            &[
+                r#""a > b""#,
+                r#""a > b" = "=1 and b=2""#,
+                "token=YQ==",
+                "state=OR",
+            ],
+            &[r#""a > b"="=1""#],
+        );
+    }
+
+    #[test]
+    fn a_filter_in_an_unsupported_syntax_is_an_error() {
+        for text in [
+            "a=>800",
+            "a=<800",
+            "a= >800",
+            "a<>1",
+            "a===1",
+            "a=~x",
+            "!a",
+            "=1",
+            ">1",
+            "a>",
+            "a>x",
+            "a>NaN",
+            "a<inf",
+            "1<a<9",
+            "a=1 and b=2",
+            "a=1 OR 2",
+            "a=1,b=2",
+            "a=1&&b",
+            "a gt 1",
+            "a:1",
+            "$.a=1",
+            ".a=1",
+            "a[0]=1",
+            "a='x'",
+            "a=\"x",
+            "a=\"x\" or \"y\"",
+            "a=x*",
+        ] {
+            assert!(Condition::parse(text).is_err(), "{text}");
+        }
+    }
+}
