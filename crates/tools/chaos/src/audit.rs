@@ -44,6 +44,8 @@ pub(crate) struct Audit<'a> {
     output: Reader,
     /// Below these offsets, an input without an output is lost even if the work is unfinished.
     pub lost_below: Offsets,
+    /// The read error that ended the last wait for the application's outputs too early.
+    pub wait_error: Option<ChaosError>,
 }
 
 impl<'a> Audit<'a> {
@@ -59,6 +61,7 @@ impl<'a> Audit<'a> {
             input,
             output,
             lost_below: Offsets::new(),
+            wait_error: None,
         })
     }
 
@@ -115,7 +118,10 @@ impl<'a> Audit<'a> {
         outcome: &mut Outcome,
     ) {
         let read = match work {
-            Work::Finished(_) => self.read_final_records(source, &mut outcome.gaps).await,
+            Work::Finished(ends) => {
+                let read = self.read_final_records(source, &mut outcome.gaps).await;
+                read.and_then(|()| self.check_wait_was_complete(ends))
+            }
             Work::Unfinished => self.catch_up(source).await,
         };
         let findings = if read.is_ok() {
@@ -141,6 +147,17 @@ impl<'a> Audit<'a> {
             .findings
             .extend(findings.into_iter().map(|found| Finding { at_ms, ..found }));
         outcome.gaps.extend(read.err().map(|error| error.0));
+    }
+
+    /// Fails if outputs are missing and a read error ended the wait for them. The application was
+    /// then stopped early, so it may only have been slow.
+    fn check_wait_was_complete(&self, ends: &Offsets) -> Result {
+        match &self.wait_error {
+            Some(error) if !self.missing(ends).is_empty() => Err(ChaosError(format!(
+                "the wait for the application's outputs ended early: {error}"
+            ))),
+            Some(_) | None => Ok(()),
+        }
     }
 
     async fn read_final_records(
@@ -345,4 +362,33 @@ fn places_below(records: &[&Record], ends: &Offsets) -> Vec<Place> {
         .filter(|place| place.is_below(ends))
         .cloned()
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_client::TopicPartition;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_output_gives_no_verdict_if_a_read_error_ended_the_wait_for_it() {
+        let rule: Expectation = "in:out:at-least-once".parse().unwrap();
+        let reader = |letters| Reader {
+            tally: Tally::of_letters(letters),
+            ..Reader::new(Vec::new(), Identity::Value)
+        };
+        let mut audit = Audit {
+            rule: &rule,
+            input: reader("ab"),
+            output: reader("a"),
+            lost_below: Offsets::new(),
+            wait_error: None,
+        };
+        let ends = Offsets::from([(TopicPartition::new("t", 0), 2)]);
+        assert!(audit.check_wait_was_complete(&ends).is_ok());
+        audit.wait_error = Some(ChaosError("timed out".to_owned()));
+        assert!(audit.check_wait_was_complete(&ends).is_err());
+        audit.output = reader("ab");
+        assert!(audit.check_wait_was_complete(&ends).is_ok());
+    }
 }

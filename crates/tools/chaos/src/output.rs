@@ -7,6 +7,7 @@ use std::{
     io::{self, BufRead, BufReader, PipeWriter, Read, Write},
     ops::RangeInclusive,
     path::{Path, PathBuf},
+    sync::Once,
     thread::{self, JoinHandle},
 };
 
@@ -69,31 +70,55 @@ pub(crate) struct Capture {
 
 /// Returns a pipe whose lines are appended to a file.
 pub(crate) fn capture(path: &Path, clock: Clock, echo: Echo) -> io::Result<Capture> {
-    let mut file = File::options().create(true).append(true).open(path)?;
-    let mut size = file.metadata()?.len();
+    static WARNING: Once = Once::new();
+    let file = File::options().create(true).append(true).open(path)?;
+    let size = file.metadata()?.len();
     let (reader, pipe) = io::pipe()?;
-    // The thread reads on after a failed write, because a full pipe would block the application.
-    let thread = thread::Builder::new().spawn(move || {
-        for line in lines(reader) {
-            let _ = match echo {
-                Echo::Nowhere => Ok(()),
-                Echo::Stdout => writeln!(io::stdout(), "{line}"),
-                Echo::Stderr => writeln!(io::stderr(), "{line}"),
-            };
-            if size >= FILE_BYTES_MAX {
-                continue;
-            }
-            let time = format!("{:8.3} s  ", clock.elapsed().as_secs_f64());
-            let mut entry = format!("{time}{line}\n");
-            size += entry.len() as u64;
-            if size >= FILE_BYTES_MAX {
-                entry +=
-                    &format!("{time}ottla chaos: this file is full, and later lines are dropped\n");
-            }
-            let _ = file.write_all(entry.as_bytes());
-        }
-    })?;
+    let path = path.to_owned();
+    let warn_once = move |error: io::Error| {
+        WARNING.call_once(|| {
+            let path = path.display();
+            let _ = writeln!(
+                io::stderr(),
+                "warning: cannot write {path}, so the report may lack captured output: {error}"
+            );
+        });
+    };
+    let copy = move || copy_lines(reader, file, size, clock, echo, warn_once);
+    let thread = thread::Builder::new().spawn(copy)?;
     Ok(Capture { pipe, thread })
+}
+
+/// Appends each line of `source`, with its time, to `file`, which already has `size` bytes.
+/// Keeps reading after a failed write, because a full pipe would block the application.
+fn copy_lines(
+    source: impl Read,
+    mut file: impl Write,
+    mut size: u64,
+    clock: Clock,
+    echo: Echo,
+    mut on_write_error: impl FnMut(io::Error),
+) {
+    for line in lines(source) {
+        let _ = match echo {
+            Echo::Nowhere => Ok(()),
+            Echo::Stdout => writeln!(io::stdout(), "{line}"),
+            Echo::Stderr => writeln!(io::stderr(), "{line}"),
+        };
+        if size >= FILE_BYTES_MAX {
+            continue;
+        }
+        let time = format!("{:8.3} s  ", clock.elapsed().as_secs_f64());
+        let mut entry = format!("{time}{line}\n");
+        size += entry.len() as u64;
+        if size >= FILE_BYTES_MAX {
+            entry +=
+                &format!("{time}ottla chaos: this file is full, and later lines are dropped\n");
+        }
+        if let Err(error) = file.write_all(entry.as_bytes()) {
+            on_write_error(error);
+        }
+    }
 }
 
 /// Returns what the instances printed in a period, in order of time, without most repetitions.
@@ -182,6 +207,17 @@ fn lines(source: impl Read) -> impl Iterator<Item = String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_disk_is_reported_and_the_output_is_still_read_to_its_end() {
+        let full_disk: &mut [u8] = &mut [];
+        let mut errors = 0;
+        let output = &b"one\ntwo\n"[..];
+        copy_lines(output, full_disk, 0, Clock::start(), Echo::Nowhere, |_| {
+            errors += 1
+        });
+        assert_eq!(errors, 2);
+    }
 
     #[test]
     fn an_excerpt_drops_repetitions_but_keeps_the_line_of_the_followed_record() {

@@ -67,6 +67,7 @@ impl Choice {
     /// Returns whether this choice can give `fault`.
     pub(crate) fn covers(&self, fault: &Fault) -> bool {
         let is_target = match (&self.target, &fault.target) {
+            (None, Target::All) => self.kind.scope == Scope::All,
             (None, target) => !target.is_application() || self.kind.scope == Scope::Application,
             (Some(Target::Application(None)), target) => target.is_application(),
             (Some(own), target) => own == target,
@@ -218,6 +219,15 @@ mod tests {
         let parsed = scenario::parse(&scenario::print(&rounds(7, 500)), KINDS).unwrap();
         let parsed: Vec<Round> = parsed.into_iter().map(|(_, round)| round).collect();
         assert_eq!(parsed, rounds(7, 500));
+    }
+
+    #[test]
+    fn killing_all_nodes_does_not_count_as_killing_one() {
+        let one = Choice::parse("kill", KINDS).unwrap();
+        let all = Choice::parse("kill:all", KINDS).unwrap();
+        assert!(one.covers(&one.example().faults[0]));
+        assert!(all.covers(&all.example().faults[0]));
+        assert!(!one.covers(&all.example().faults[0]));
     }
 
     #[test]

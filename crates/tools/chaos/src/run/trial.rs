@@ -282,8 +282,11 @@ impl Trial<'_> {
         };
         for audit in audits {
             let mut countdown = None;
-            // The final check reports a topic that cannot be read.
-            while audit.catch_up(&mut source).await.is_ok() {
+            loop {
+                if let Err(error) = audit.catch_up(&mut source).await {
+                    audit.wait_error = Some(error);
+                    break;
+                }
                 let missing = audit.missing(ends).len() as u64;
                 let now = Instant::now();
                 let countdown = countdown.get_or_insert(Countdown::new(
