@@ -34,29 +34,32 @@ pub(crate) type Environment = BTreeMap<&'static str, String>;
 /// A running command.
 pub(crate) struct Application {
     child: Child,
-    /// Its process group, and those that its descendants have started. Empty once they have ended.
+    /// The command's process group, and the groups that its descendants have started. Empty once
+    /// all of them have ended.
     groups: BTreeSet<i32>,
-    /// The processes that surveys have found in those groups, also those that have ended.
+    /// The pids that scans of `/proc` have found in the command's process groups, including
+    /// processes that have since ended.
     seen: BTreeSet<i32>,
-    /// Kills the groups of the last line that it has read when this process dies, which closes the pipe.
+    /// A shell that kills the command's process groups if `ottla chaos` dies, and the pipe to that
+    /// shell. Each line on the pipe lists the current groups; the shell acts when the pipe closes.
     watchdog: Option<(Child, PipeWriter)>,
 }
 
 /// How the command ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// It exited with code 0 by itself.
+    /// The command exited with code 0 by itself.
     Finished,
-    /// It obeyed SIGTERM.
+    /// The command exited cleanly after SIGTERM.
     Stopped,
-    /// It needed SIGKILL after the grace period.
+    /// The command still ran after the grace period, and was killed with SIGKILL.
     Killed,
     /// The application's own failure, such as "exited with code 3".
     Failed(String),
 }
 
 impl Ending {
-    /// Returns a sentence without its subject.
+    /// Describes the ending without a subject, such as "exited after SIGTERM".
     pub(crate) fn description(&self) -> &str {
         match self {
             Ending::Finished => "exited with code 0",
@@ -78,7 +81,8 @@ impl Application {
         let (program, arguments) = command
             .split_first()
             .ok_or_else(|| ChaosError("the command is empty".to_owned()))?;
-        // A background process group that reads from the terminal is suspended.
+        // The command must not inherit a terminal as its input: the kernel suspends a background
+        // process group that reads from the terminal.
         let stdin = if io::stdin().is_terminal() {
             Stdio::null()
         } else {
@@ -104,7 +108,8 @@ impl Application {
         Ok(application)
     }
 
-    /// Waits until the command exits by itself. Cancel-safe, and repeatable.
+    /// Waits until the command exits by itself. Cancel-safe, and can be called again after the
+    /// exit.
     pub(crate) async fn exited(&mut self) -> Ending {
         loop {
             match timeout(SURVEY_INTERVAL, self.child.wait()).await {
@@ -115,7 +120,8 @@ impl Application {
         }
     }
 
-    /// Returns how the command has ended, if it has. Call it every [`SURVEY_INTERVAL`].
+    /// Returns how the command has ended, or `None` if it still runs. Call this every
+    /// [`SURVEY_INTERVAL`], so that new process groups of the command are found.
     pub(crate) fn poll(&mut self) -> Option<Ending> {
         self.find_groups();
         self.child
@@ -129,13 +135,13 @@ impl Application {
         matches!(self.child.try_wait(), Ok(Some(status)) if matches!(status.code(), Some(126 | 127)))
     }
 
-    /// Returns whether the process is one of the command's.
+    /// Returns whether the running process `pid` belongs to the command.
     pub(crate) fn owns(&self, pid: u32) -> bool {
         let group = Pid::from_raw(pid.cast_signed()).and_then(|pid| getpgid(Some(pid)).ok());
         group.is_some_and(|group| self.groups.contains(&group.as_raw_nonzero().get()))
     }
 
-    /// Returns whether the process is or was one of the command's.
+    /// Returns whether the process `pid` belongs to the command, or did so before it ended.
     pub(crate) fn has_had(&self, pid: u32) -> bool {
         self.seen.contains(&pid.cast_signed())
     }
@@ -300,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_applications_own_exit_is_a_failure() {
+    async fn an_error_exit_of_the_application_is_a_failure_but_obeying_sigterm_is_not() {
         let (mut failing, line) = shell("echo $KAFKA_BOOTSTRAP_SERVERS; exit 3").await;
         let failed = Ending::Failed("exited with code 3".to_owned());
         assert_eq!((&*line, failing.exited().await), ("a:1", failed.clone()));

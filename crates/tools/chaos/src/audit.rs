@@ -1,7 +1,8 @@
 //! Compares the application's output with its input.
 //!
 //! # Invariant
-//! A comparison that matched no record, or could not read or recognize all of them, does not pass.
+//! A comparison does not pass if it matched no record, or if some record could not be read or
+//! identified.
 
 pub(crate) mod baseline;
 mod order;
@@ -37,7 +38,7 @@ pub(crate) enum Work {
     Unfinished,
 }
 
-/// Follows one rule of `--expect`.
+/// Reads the input and output topics of one `--expect` rule during a run, and checks the rule.
 pub(crate) struct Audit<'a> {
     rule: &'a Expectation,
     input: Reader,
@@ -49,7 +50,7 @@ pub(crate) struct Audit<'a> {
 }
 
 impl<'a> Audit<'a> {
-    /// Begins at the present ends of the rule's topics.
+    /// Starts at the current end offsets of the rule's topics, so that earlier records are ignored.
     pub(crate) async fn begin(rule: &'a Expectation, admin: &Admin) -> Result<Audit<'a>> {
         let mut input = Reader::new(vec![rule.input.clone()], rule.input_id.clone());
         let mut output = Reader::new(rule.outputs.clone(), rule.output_id.clone());
@@ -68,7 +69,7 @@ impl<'a> Audit<'a> {
     /// Reads the new records of the rule's topics.
     ///
     /// # Errors
-    /// They cannot be read, or compaction may have removed some of the outputs.
+    /// A topic cannot be read, or an output topic is compacted and so may have lost records.
     pub(crate) async fn catch_up(&mut self, source: &mut Source<'_>) -> Result {
         for topic in &self.rule.outputs {
             let resource = ConfigResource::Topic(topic.clone());
@@ -86,7 +87,7 @@ impl<'a> Audit<'a> {
                 )));
             }
         }
-        // In this order, so that every output's input is read too.
+        // Read the outputs first, so that the input of every output that was read is read too.
         self.output.catch_up(source).await?;
         self.input.catch_up(source).await
     }
@@ -105,12 +106,14 @@ impl<'a> Audit<'a> {
         places_below(&self.input.tally.compare(&self.output.tally).missing, ends)
     }
 
-    /// Returns those of [`Audit::missing`] behind which an input of the same partition has an output.
+    /// Returns the inputs below `ends` that have no output, although a later input of the same
+    /// partition has an output.
     pub(crate) fn passed_over(&self, ends: &Offsets) -> Vec<Place> {
         places_below(&self.input.tally.passed_over(&self.output.tally), ends)
     }
 
-    /// Judges the topics of an application that has stopped.
+    /// Checks the rule after the application has stopped, and adds the findings, properties and
+    /// gaps to `outcome`.
     pub(crate) async fn judge(
         mut self,
         source: &mut Source<'_>,
@@ -283,7 +286,8 @@ impl<'a> Audit<'a> {
         }
     }
 
-    /// `obstacle` says why none of the rule's properties can pass.
+    /// Returns the properties that the rule claims. If `obstacle` is set, all are marked as not
+    /// checked for that reason.
     fn properties(&self, obstacle: Option<&str>) -> Vec<Property> {
         let input = &self.rule.input;
         let output = self.rule.outputs.join(" or ");
@@ -325,8 +329,8 @@ impl<'a> Audit<'a> {
     }
 }
 
-/// Finds the first record of these topics whose JSON field `id` is a word in `lines`. Plain numbers
-/// are ignored, because they are more often counts.
+/// Finds the first record of these topics whose JSON field `id` occurs as a word in `lines`. Words
+/// that are plain numbers are ignored, because they are more often counts than ids.
 pub(crate) async fn find_mentioned(
     source: &mut Source<'_>,
     topics: Vec<String>,

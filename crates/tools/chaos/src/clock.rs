@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// Milliseconds since the run began.
 pub(crate) type RunMs = u64;
 
-/// Gives faults and requests one time axis.
+/// Measures the time since the run began, so that faults and requests have comparable times.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock(Instant);
 

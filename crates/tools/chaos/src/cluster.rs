@@ -38,9 +38,10 @@ pub(crate) struct Node {
 pub(crate) enum State {
     Running,
     Frozen,
-    /// With the exit status and the last errors of its log.
+    /// The node has exited. The text has its exit status and the last errors of its log.
     Exited(String),
-    /// Not part of the cluster: a rig has not added it yet, or has removed it.
+    /// The node is not part of the cluster: an external test rig has not added it yet, or has
+    /// removed it.
     Absent,
 }
 
@@ -50,13 +51,14 @@ pub(crate) trait Cluster: Send + Sync {
     /// Says what is tested, such as "3 processes".
     fn description(&self) -> String;
     fn nodes(&self) -> &[Node];
-    /// Whether the faults of a killed run were undone just now, so that it needs time to recover.
+    /// Whether faults that a killed earlier run had left were undone just now, so that the cluster
+    /// needs time to recover.
     fn was_repaired(&self) -> bool {
         false
     }
     /// Whether nodes can lose power, and their log directories can fail, fill up or hang.
     fn supports_disk_faults(&self) -> bool;
-    /// Whether `set_link` can delay the traffic between nodes. Otherwise it treats a delay as healthy.
+    /// Whether `set_link` can delay the traffic between nodes. If not, `set_link` ignores a delay.
     fn supports_delay(&self) -> bool {
         true
     }
@@ -64,11 +66,12 @@ pub(crate) trait Cluster: Send + Sync {
     fn supports_blocks(&self) -> bool {
         false
     }
-    /// Says why `set_link` cannot cut a node off from the others.
+    /// Returns the reason why `set_link` cannot partition a node from the other nodes, or `None` if
+    /// it can.
     fn cut_obstacle(&self) -> Option<String> {
         None
     }
-    /// Says why `wipe` cannot empty the disk of some node.
+    /// Returns the reason why `wipe` cannot empty the disk of some node, or `None` if it can.
     fn wipe_obstacle(&self) -> Option<String> {
         None
     }
@@ -82,20 +85,23 @@ pub(crate) trait Cluster: Send + Sync {
     async fn wipe(&self, node: BrokerId) -> Result;
     /// Changes the network between `node` and the other nodes. Clients still reach it.
     async fn set_link(&self, node: BrokerId, link: Link) -> Result;
-    /// Blocks some connections between `node` and the other nodes, or none.
+    /// Blocks one class of connections between the node and the other nodes. `None` removes the
+    /// block.
     async fn set_block(&self, _: BrokerId, _: Option<Block>) -> Result {
         Err(ChaosError("this cluster cannot block a port".to_owned()))
     }
-    /// Returns whether the block of `node` holds up a connection.
+    /// Returns whether some open connection is currently blocked by `set_block` on this node.
     fn is_blocking(&self, _: BrokerId) -> bool {
         false
     }
-    /// Begins a fault of a kind that this cluster injects itself, and does not wait for its effect.
+    /// Begins a fault that this cluster implements itself, such as a disk fault. Does not wait for
+    /// its effect.
     async fn begin_offered(&self, fault: &Fault, _: &[BrokerId]) -> Result {
         let name = fault.kind.name;
         Err(ChaosError(format!("this cluster has no fault {name}")))
     }
-    /// Undoes that fault once it has run its course. Returns what showed that it took effect.
+    /// Undoes a fault that `begin_offered` began. Returns the evidence that the fault took effect,
+    /// if there is any.
     async fn end_offered(&self, _: &str, _: &[BrokerId]) -> Result<Option<String>> {
         Ok(None)
     }

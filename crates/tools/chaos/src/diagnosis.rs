@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //! * A failure needs evidence. What the requests and the logs cannot decide is reported as unknown.
-//! * An incomplete history yields gaps and no findings.
+//! * If the history is incomplete, the result has no findings, only gaps (reasons why there is no
+//!   verdict).
 
 pub(crate) mod library;
 pub(crate) mod log;
@@ -25,8 +26,8 @@ use crate::{
     observed::{Observed, Series, Window},
 };
 
-/// Returns the lowest offset that [`diagnose`] looks up in a partition's log. It also looks for
-/// the batches whose offset no response gave.
+/// Returns the lowest known offset that [`diagnose`] looks up in a partition's log. The caller must
+/// also read the batches that were never acknowledged, whose offsets are unknown.
 pub(crate) fn first_offset_needed(history: &History, traffic: &Traffic) -> Option<i64> {
     let acknowledged = traffic.attempts.iter().filter_map(|sent| sent.offset());
     acknowledged
@@ -34,7 +35,8 @@ pub(crate) fn first_offset_needed(history: &History, traffic: &Traffic) -> Optio
         .min()
 }
 
-/// Records of a partition that `logs` lacks are reported as unchecked.
+/// Judges all clients. The records of a partition that is missing from `logs` are reported as
+/// unchecked.
 pub(crate) fn diagnose(
     history: &History,
     logs: &BTreeMap<TopicPartition, Log>,

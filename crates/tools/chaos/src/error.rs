@@ -1,4 +1,4 @@
-//! Why a run has no verdict.
+//! The error type of a chaos run. An error leaves the run without a verdict.
 
 use std::fmt::Display;
 
@@ -10,7 +10,7 @@ pub struct ChaosError(pub String);
 pub(crate) type Result<T = ()> = std::result::Result<T, ChaosError>;
 
 pub(crate) trait Context<T> {
-    /// Prefixes the error with the step that failed, verb first.
+    /// Prefixes the error with the step that failed, such as "create a producer".
     fn context(self, step: impl Display) -> Result<T>;
 }
 

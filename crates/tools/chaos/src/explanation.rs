@@ -1,7 +1,7 @@
 //! Explains the findings from the history: what led to each, and what would prevent it. Pure.
 //!
 //! # Invariant
-//! Nothing here changes a verdict.
+//! An explanation never changes a verdict.
 
 mod advice;
 mod story;
@@ -10,7 +10,8 @@ mod timeline;
 use self::timeline::Timeline;
 use crate::{finding::Severity, history::History, outcome::Outcome};
 
-/// Adds the story and the advice to each finding, and the events of the report to the outcome.
+/// Adds to each failure its story (the steps that led to it) and advice, and adds the report's
+/// timeline to the outcome.
 pub(crate) fn explain(history: &History, outcome: &mut Outcome) {
     let timeline = Timeline::new(history, &outcome.faults);
     for finding in &mut outcome.findings {

@@ -1,4 +1,5 @@
-//! The kinds of faults as rows of data, and the faults that a schedule plans.
+//! The table of fault kinds, and the types that describe a planned fault: its target, timing and
+//! round.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -21,7 +22,7 @@ pub enum Scope {
     One,
     OneOrAll,
     All,
-    /// No node, but the application.
+    /// The fault hits the application, and no node.
     Application,
 }
 
@@ -42,22 +43,23 @@ pub enum Halt {
     Kill,
     /// SIGTERM, and a graceful shutdown.
     Stop,
-    /// The process dies, and what it has not synced is lost.
+    /// The process dies, and the data that it has not synced to disk is lost.
     PowerLoss,
 }
 
-/// The connections between a node and the other nodes that carry nothing. All others still work.
+/// Which connections between a node and the other nodes are blocked. All its other connections
+/// still work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Block {
-    /// Those that the others open.
+    /// The connections that other nodes open to the node.
     Inbound,
-    /// Those that the node opens.
+    /// The connections that the node opens to other nodes.
     Outbound,
-    /// Those that the others open to its inter-broker port.
+    /// The connections that other nodes open to the node's inter-broker port.
     Replication,
 }
 
-/// How a fault is injected. Schedules and safety checks do not depend on it.
+/// The mechanism by which a fault is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Halt(Halt),
@@ -70,12 +72,13 @@ pub enum Action {
     },
     Block(Block),
     Delay,
-    /// The cluster injects and probes this kind itself.
+    /// The [`Cluster`](crate::cluster::Cluster) implementation injects this kind of fault, and
+    /// provides the evidence that it took effect.
     Offered,
     Disturb(Disturbance),
 }
 
-/// What a healthy cluster can do to an application.
+/// A fault that the application sees although no node has a fault, such as a lost acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disturbance {
     LostAck,
@@ -86,14 +89,16 @@ pub enum Disturbance {
     Poison,
 }
 
-/// When a fault hits an instance of the application. Without a group, a write takes the commit's place.
+/// When a fault hits an instance of the application. If the application has no consumer group, a
+/// write takes the place of the commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// It has sent a record, which has not reached the leader.
+    /// The instance has sent a record, which has not reached the leader yet.
     BeforeWrite,
-    /// It has done its work, and its commit has not reached the coordinator.
+    /// The instance has processed its records, and its commit has not reached the coordinator yet.
     BeforeCommit,
-    /// Its commit is accepted, and it does nothing more.
+    /// The instance's commit is accepted, and the fault hits before the instance does anything
+    /// more.
     AfterCommit,
 }
 
@@ -104,15 +109,17 @@ pub struct Kind {
     pub help: &'static str,
     pub resources: &'static [Resource],
     pub scope: Scope,
-    /// The range from which a seeded schedule draws the duration.
+    /// The shortest and longest duration, in seconds, that a seeded schedule draws for the fault.
     pub seconds: (u64, u64),
     pub loss: Loss,
-    /// Whether the controller must fence a broker that suffers this fault, alone, for long.
+    /// Whether the controller must fence a broker that has this fault for several seconds, if no
+    /// other fault is active.
     pub expects_fencing: bool,
-    /// Whether the cluster must take writes while one node has this fault, alone (guarantee
-    /// `majority-stays-writable`).
+    /// Whether the cluster must accept writes while one node has this fault and no other fault is
+    /// active (guarantee `majority-stays-writable`).
     pub expects_writes: bool,
-    /// The default of `by`, if the kind has that option.
+    /// The default of the scenario option `by`, as in `delay 2 for 6s by 300ms`. `None` if the kind
+    /// lacks that option.
     pub latency: Option<Duration>,
     pub action: Action,
 }
@@ -140,7 +147,8 @@ const PARTITION: Kind = Kind {
     ..KILL
 };
 
-/// Ends with a restart, because a failed directory stays offline until then.
+/// An I/O error fault ends with a restart of the node, because a failed log directory stays offline
+/// until then.
 pub(crate) const IO_ERROR: Kind = Kind {
     name: "io-error",
     help: "the writes and syncs of one log directory fail; then the node is restarted",
@@ -249,7 +257,8 @@ pub const KINDS: &[Kind] = &[
         ..KILL
     },
     IO_ERROR,
-    // These occupy the process too, because a node cannot start on such a disk.
+    // The disk faults also occupy the process resource, because a node cannot restart on a faulty
+    // disk.
     Kind {
         name: "full-disk",
         help: "one log directory has no free space",
@@ -306,7 +315,7 @@ pub(crate) const LATENCY: Duration = Duration::from_millis(100);
 pub(crate) const STUTTER_PERIOD: Duration = Duration::from_secs(1);
 
 impl Kind {
-    /// Looks up a kind among `kinds`. The error lists them.
+    /// Looks up a kind by its name. Fails with a list of the valid names if there is no such kind.
     pub fn named(name: &str, kinds: &'static [Kind]) -> Result<&'static Kind, String> {
         kinds.iter().find(|kind| kind.name == name).ok_or_else(|| {
             let names: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
@@ -375,7 +384,8 @@ impl Kind {
         format!("{victim} {effect}")
     }
 
-    /// Returns whether a node can be left demoted. A restart ends a demotion.
+    /// Returns whether a node can still be demoted after this fault. It cannot after a fault that
+    /// restarts it, because a restart ends a demotion.
     pub(crate) fn may_demote(&self) -> bool {
         !matches!(self.action, Action::Halt(_) | Action::Wipe)
     }
@@ -391,18 +401,21 @@ impl Kind {
     }
 }
 
-/// The nodes that a fault aims at. A role is resolved when the fault starts.
+/// The nodes, or the application instance, that a fault hits. A role, such as the leader, is
+/// resolved to a node when the fault starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     Node(BrokerId),
     Controller,
-    /// Without a partition, the broker that leads most of the topic. Without a topic, one that the
-    /// clients use.
+    /// The leader of a topic's partition. Without a partition, the broker that leads most of the
+    /// topic's partitions. Without a topic, a topic that the clients use is chosen.
     Leader(Option<String>, Option<i32>),
-    /// Without a name, the coordinator of a group or transactional id that the clients use.
+    /// The coordinator of a group. Without a name, a group or transactional id that the clients use
+    /// is chosen.
     Coordinator(Option<String>),
     All,
-    /// One instance. Without a moment, successive faults take each in turn.
+    /// One instance of the application. Without a [`Moment`], successive faults cycle through all
+    /// moments.
     Application(Option<Moment>),
 }
 
@@ -476,16 +489,18 @@ pub struct Fault {
     pub duration: Duration,
     /// The wait after the round's previous fault has taken effect.
     pub after: Duration,
-    /// The value of `by`. Zero for a kind without that option.
+    /// The value of the scenario option `by`, such as the added network delay. Zero for a kind
+    /// without that option.
     pub latency: Duration,
 }
 
-/// Faults that overlap. A round starts on a healthy cluster, and ends when it has recovered.
+/// A set of faults that overlap in time. A round starts on a healthy cluster, and ends when the
+/// cluster has recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Round {
     /// The time without faults before the round.
     pub wait: Duration,
-    /// Empty if a scenario ends with a `wait`.
+    /// Empty only in the last round of a scenario that ends with a `wait` line.
     pub faults: Vec<Fault>,
 }
 

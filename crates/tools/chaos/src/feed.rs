@@ -1,4 +1,5 @@
-//! Supplies the application's input, exactly once and past the proxy.
+//! Produces the application's input (`--feed`), exactly once and directly to the brokers, not
+//! through the proxy.
 //!
 //! # Invariant
 //! A record's key, value and partition depend only on its number and the nonce, so a baseline gets the same input.
@@ -28,38 +29,44 @@ use crate::{
 /// Records per second, unless the user sets the rate or gives a file.
 const RATE: f64 = 50.0;
 const TICK: Duration = Duration::from_millis(100);
-/// The feed leaves a silent leader soon, so that the application has work during a fault.
+/// A short timeout, so that the feed soon gives up on an unresponsive leader and the application
+/// has input during a fault.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const POISON_HEADER: &str = "ottla-chaos-poison";
-/// Neither UTF-8 nor, by its first byte, in a registry's framing.
+/// The value of a poison record. It is not valid UTF-8, and its first byte is not the magic byte of
+/// a schema registry format.
 const POISON: &[u8] = b"\xffpoison";
 
 /// The input of one topic.
 #[derive(Clone, Debug)]
 pub struct Feed {
     pub topic: String,
-    /// One record each, as `VALUE` or `KEY<tab>VALUE`. `None` generates orders in JSON.
+    /// The input lines, one per record, as `VALUE` or `KEY<tab>VALUE`. `None` generates sample
+    /// orders in JSON.
     pub lines: Option<Vec<Bytes>>,
     /// Records per second. `None` spreads the lines over the run.
     pub rate: Option<u32>,
 }
 
-/// How one feed runs.
+/// The parameters with which one [`Feed`] is produced in a run.
 pub(crate) struct Supply<'a> {
     pub feed: &'a Feed,
     pub partitions: usize,
-    /// Part of every generated id, so that what an earlier run has left in a database hides no loss.
+    /// A random number in every generated id, so that rows that an earlier run left in the
+    /// application's database cannot hide a loss.
     pub nonce: u16,
     /// The expected length of the run.
     pub span: Duration,
-    /// Whether generated records are as many as fit in `span`, however long the run takes.
+    /// Whether the number of generated records is fixed at `rate * span`, however long the run
+    /// takes, so that a baseline run gets the same input.
     pub is_repeatable: bool,
     pub schemas: Option<Box<dyn Schemas>>,
 }
 
 impl Supply<'_> {
-    /// Feeds until `finish`, then sends the rest of a finite input, and waits for the acknowledgements.
-    /// Lists the values in the file `TOPIC.fed` in `directory`.
+    /// Produces records until `finish` is cancelled, then sends the rest of a finite input, and
+    /// waits for the acknowledgements. Also writes the values to the file `TOPIC.fed` in
+    /// `directory`.
     pub(crate) async fn run(
         mut self,
         direct: &ClientConfig,
@@ -138,8 +145,9 @@ impl Supply<'_> {
     }
 }
 
-/// Returns the share of a finite input that is due after this share of its expected time. The last
-/// quarter comes ever more slowly, so that some is left however long the faults take.
+/// Returns the fraction of a finite input that should have been sent when the fraction `time` of
+/// the expected run time has passed. The last quarter is sent ever more slowly, so that some input
+/// is left however long the faults take.
 fn share_due(time: f64) -> f64 {
     if time <= 0.75 {
         time
@@ -154,7 +162,8 @@ fn producer(direct: &ClientConfig) -> Result<Producer> {
         connect_timeout: REQUEST_TIMEOUT,
         ..direct.clone()
     });
-    // After a timeout the client would resend in a new producer epoch.
+    // Never time out: the client would resend in a new producer epoch, which could duplicate the
+    // input.
     config.delivery_timeout = 2 * DURATION_MAX;
     Producer::new(config).context("create a producer")
 }
@@ -180,7 +189,8 @@ pub(crate) async fn poison(direct: &ClientConfig, topic: &str) -> Result<String>
     ))
 }
 
-/// Returns whether this is a poison record or a copy of one. It needs no output, and may have any.
+/// Returns whether this is a poison record or a copy of one. The audits ignore such records, both
+/// as input and as output.
 pub(crate) fn is_poison(record: &ConsumerRecord) -> bool {
     record.value.as_deref() == Some(POISON)
         || record.headers.iter().any(|(name, _)| name == POISON_HEADER)

@@ -1,4 +1,4 @@
-//! What a run can find wrong with an application, and which of it fails the run.
+//! The kinds of problems that a run can find in an application, and which of them fail the run.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -18,7 +18,8 @@ macro_rules! kinds {
         }
 
         impl FindingKind {
-            /// Every kind, those that fail a run first, and causes before their effects.
+            /// All kinds, in the order of a report: the kinds that fail a run first, and causes
+            /// before their effects.
             pub const ALL: &[FindingKind] = &[$(FindingKind::$variant,)*];
 
             /// Returns the name in options and reports.
@@ -26,12 +27,13 @@ macro_rules! kinds {
                 match self { $(FindingKind::$variant => $name,)* }
             }
 
-            /// Returns its severity unless an option or a rule changes that.
+            /// Returns the kind's default severity, which an option or an `--expect` rule can
+            /// change.
             pub const fn severity(self) -> Severity {
                 match self { $(FindingKind::$variant => Severity::$severity,)* }
             }
 
-            /// Returns its meaning in one line.
+            /// Returns a one-line description of the kind.
             pub const fn help(self) -> &'static str {
                 match self { $(FindingKind::$variant => $help,)* }
             }
@@ -79,7 +81,7 @@ impl FindingKind {
         self == other || PAIRS.contains(&[self, other]) || PAIRS.contains(&[other, self])
     }
 
-    /// Returns whether a time limit decides it, so that a starved machine can cause it.
+    /// Returns whether the kind depends on a timeout, so that an overloaded machine can cause it.
     pub(crate) fn depends_on_time(self) -> bool {
         matches!(
             self,
@@ -123,7 +125,7 @@ impl Serialize for FindingKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Faults do this to a correct application too. It can help to explain a failure.
+    /// Faults cause this in a correct application too, but it can help to explain a failure.
     Note,
     Warning,
     /// The run fails.
@@ -141,8 +143,8 @@ impl Severity {
     }
 }
 
-/// The kinds whose default does not apply. [`Severity::Failure`] makes a kind fail the run, and any
-/// other severity is the highest that its findings get.
+/// Overrides of the default severities. [`Severity::Failure`] makes a kind fail the run, and any
+/// other severity is the highest that findings of that kind can get.
 pub type Policy = BTreeMap<FindingKind, Severity>;
 
 /// All occurrences of one problem.
@@ -155,13 +157,15 @@ pub struct Finding {
     pub count: u64,
     /// What happened, with the count and one example.
     pub description: String,
-    /// What prevents it, if the run shows that. Settings are spelled as the client's library does.
+    /// How to prevent the problem, if the run shows the cause. Settings are spelled as in the
+    /// client's library.
     pub advice: Option<String>,
-    /// When it first happened, or else when it was noticed.
+    /// When the problem first occurred, or, if that is unknown, when it was noticed.
     pub at_ms: RunMs,
     /// The steps that led to a failure. May be empty.
     pub story: Vec<Step>,
-    /// The example: no record, one, or an older and a newer one.
+    /// The records that illustrate the finding: none, one, or an older and a newer record for a
+    /// wrong order.
     #[serde(skip)]
     pub(crate) records: Vec<FollowedRecord>,
 }
@@ -169,11 +173,11 @@ pub struct Finding {
 /// An input record, and what became of it.
 #[derive(Clone, Debug)]
 pub(crate) struct FollowedRecord {
-    /// The start of its id.
+    /// The first bytes of the record's id, to show in a report.
     pub name: String,
     pub input: Place,
     pub outputs: Vec<Place>,
-    /// The first output of the next record in its partition that has one.
+    /// The first output of the next input record in the same partition that has an output.
     pub next_output: Option<Place>,
 }
 
@@ -181,7 +185,8 @@ pub(crate) struct FollowedRecord {
 #[derive(Clone, Debug, Serialize)]
 pub struct Step {
     pub at_ms: RunMs,
-    /// Such as "instance 1", or the `client.id` of a client outside the instances. `None` for a fault.
+    /// The step's row in the report's timeline: "instance 1", or the `client.id` of a client
+    /// outside the instances. `None` for a fault.
     pub lane: Option<String>,
     pub kind: EventKind,
     /// Such as "instance 1 commits offset 34 of orders-0".

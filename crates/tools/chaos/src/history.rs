@@ -20,12 +20,13 @@ pub use self::event::EventKind;
 pub(crate) use self::event::{Actor, Event};
 use crate::clock::RunMs;
 
-/// Largest size of a decompressed batch.
+/// The maximum size of a decompressed batch.
 const BATCH_BYTES_MAX: usize = 128 << 20;
 
-/// The most events. Routine ones stop at half of this, so that they do not displace the others.
+/// The maximum number of events. Routine events stop at half of this, so that they leave space for
+/// the notable events.
 const EVENTS_MAX: usize = 200_000;
-/// Clients choose their names, so a text that has some is cut at this length.
+/// Texts that contain names chosen by clients are truncated to this length.
 pub(crate) const SHOWN_CHARACTERS_MAX: usize = 300;
 
 /// An index into [`History::clients`].
@@ -38,13 +39,14 @@ pub(crate) struct History {
     /// Why the history is incomplete.
     pub gaps: BTreeSet<String>,
     pub events: Vec<Event>,
-    /// The index of the instance to which a process belonged, by process id, once it has ended.
+    /// The index of the application instance that each process belonged to, by pid. Filled in when
+    /// the instance ends.
     pub instances: BTreeMap<u32, usize>,
-    /// The client behind each member id.
+    /// The client that has each group member id.
     pub members: BTreeMap<String, ClientIndex>,
 }
 
-/// Where a record is stored.
+/// The partition and offset of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub partition: TopicPartition,
@@ -52,7 +54,8 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// Returns `false` if `ends` lacks the partition.
+    /// Returns whether the offset is below its partition's entry in `ends`. `false` if there is no
+    /// such entry.
     pub(crate) fn is_below(&self, ends: &BTreeMap<TopicPartition, i64>) -> bool {
         ends.get(&self.partition)
             .is_some_and(|end| self.offset < *end)
@@ -65,48 +68,52 @@ impl fmt::Display for Place {
     }
 }
 
-/// The connections of one process that share a `client.id`.
+/// One client as the proxy sees it: the connections of one process that share a `client.id`.
 #[derive(Clone, Default)]
 pub(crate) struct Peer {
     pub id: String,
-    /// `None` for a process of another user or in another container.
+    /// The client's process id. `None` for a process of another user or in another container.
     pub pid: Option<u32>,
     /// Name and version of the library (KIP-511).
     pub software: Option<(String, String)>,
-    /// The groups that it joined or committed for, outside transactions.
+    /// The groups that the client has joined, or has committed offsets for outside transactions.
     pub groups: BTreeSet<String>,
     pub share_groups: BTreeSet<String>,
     pub share_records: u64,
-    /// Its transactional ids, by producer id.
+    /// The client's transactional ids, by producer id.
     pub transactional_ids: BTreeMap<i64, String>,
-    /// From its last JoinGroup. In the other protocols the broker sets it.
+    /// The session timeout in the client's last JoinGroup. `None` in the newer group protocols,
+    /// where the broker sets the timeout.
     pub session_timeout_ms: Option<i32>,
-    /// Its first and last request that produced, fetched or belonged to a group.
+    /// The times of the client's first and last produce, fetch or group request.
     pub active: Option<(RunMs, RunMs)>,
-    /// Its first and last request as a consumer.
+    /// The time of the client's first request as a consumer. `last_read_ms` is the time of its
+    /// last.
     pub first_read_ms: Option<RunMs>,
     pub last_read_ms: Option<RunMs>,
-    /// Its first and last acknowledgement, or record with `acks=0`.
+    /// The period from the client's first to its last acknowledged write. A write with `acks=0`
+    /// counts when it is sent.
     pub wrote: Option<Range<RunMs>>,
-    /// The number of seconds in which it had one.
+    /// The number of distinct seconds in which the client completed a write.
     pub writing_seconds: u64,
-    /// Its first and last successful fetch, with or without records.
+    /// The period from the client's first to its last Fetch response, with or without records.
     pub fetched: Option<Range<RunMs>>,
-    /// When it last got a record.
+    /// When the client last received a record.
     pub last_delivery_ms: Option<RunMs>,
-    /// Whether its last write ended without an acknowledgement.
+    /// Whether the client's last write ended without an acknowledgement.
     pub has_failed_write: bool,
     pub presence: Presence,
-    /// Its member id in each classic or KIP-848 group.
+    /// The client's member id in each classic or KIP-848 group.
     pub member_ids: BTreeMap<String, String>,
-    /// The groups whose membership protocol it has used.
+    /// The groups in which the client has been a member, as opposed to only committing offsets.
     pub joined: BTreeSet<String>,
     pub waits: Vec<Wait>,
-    /// Since when it has tried to commit offsets or a transaction without success.
+    /// When the client began a commit of offsets or of a transaction that has not succeeded yet.
     pub committing_since: Option<RunMs>,
-    /// When a commit was last refused because it had lost its partitions or its transaction.
+    /// When a commit was last refused because the client had lost its partitions or its
+    /// transaction.
     pub fenced_ms: Option<RunMs>,
-    /// The commits that took long, with their retries.
+    /// The periods of the slow commits, each including its retries.
     pub commit_waits: Vec<Range<RunMs>>,
     pub resends: Resends,
 }
@@ -114,21 +121,22 @@ pub(crate) struct Peer {
 /// Whether a client is connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// With the number of connections.
+    /// The client has this many open connections.
     Connected(usize),
-    /// It has closed its last connection itself.
+    /// The client closed its last connection itself.
     #[default]
     Closed,
-    /// A node has closed its last connection.
+    /// A node closed the client's last connection, or the client closed it with a write in flight.
     Dropped,
 }
 
-/// Counts the acknowledged records that equal a recent one of the same client and topic.
+/// Counts the acknowledged records whose content equals that of a recent record from the same
+/// client to the same topic.
 #[derive(Clone, Default)]
 pub(crate) struct Resends {
     pub examined: u64,
     pub count: u64,
-    /// The time and place of the first.
+    /// The time of the first repeated record, and its partition and offset.
     pub first: Option<(RunMs, String)>,
 }
 
@@ -140,7 +148,7 @@ pub(crate) struct Wait {
     pub during: Range<RunMs>,
 }
 
-/// One partition's requests, each list in the order of time.
+/// The writes, fetches and commits of one partition. Each list is in order of time.
 #[derive(Clone, Default)]
 pub(crate) struct Traffic {
     pub attempts: Vec<Attempt>,
@@ -164,31 +172,34 @@ pub(crate) struct Attempt {
     pub id: BatchId,
     pub is_transactional: bool,
     pub count: u64,
-    /// The timestamp of its first record, in Unix milliseconds.
+    /// The timestamp of the batch's first record, in Unix milliseconds.
     pub timestamp: i64,
-    /// That timestamp on the run's axis, or 0 if it is earlier. Applications may set any.
+    /// The first record's timestamp as time since the run began, or 0 if it is earlier. It is not
+    /// reliable, because applications can set any timestamp.
     pub created_ms: RunMs,
-    /// The same for its newest record.
+    /// The newest record's timestamp as time since the run began, or 0 if it is earlier.
     pub last_created_ms: RunMs,
     pub sent_ms: RunMs,
     /// When the client got the response, or the connection closed.
     pub ended_ms: RunMs,
     pub outcome: Outcome,
-    /// Empty for an idempotent batch, unless it or an earlier one went unacknowledged.
+    /// The ids of the batch's records. Empty for an idempotent batch, unless the client had an
+    /// unacknowledged batch when this attempt ended.
     pub records: Vec<RecordId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// Also every attempt with acks=0.
+    /// No response reached the client. Every attempt with acks=0 has this outcome.
     Unanswered,
-    /// With the base offset, which the response to a duplicate may lack.
+    /// The batch was acknowledged at this base offset. The response to a duplicate may lack the
+    /// offset.
     Acknowledged(Option<i64>),
-    /// With the error code. The batch may have been stored all the same.
+    /// The response had this error code. The batch may have been stored anyway.
     Failed(i16),
 }
 
-/// Recognizes a batch in the log, even if the broker recompressed it or set its append time.
+/// Identifies a batch in the log, even if the broker recompressed it or set its append time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum BatchId {
     Idempotent {
@@ -196,20 +207,21 @@ pub(crate) enum BatchId {
         epoch: i16,
         sequence: i32,
     },
-    /// A hash of the records.
+    /// A batch without a producer id, identified by a hash of its records.
     Plain(u64),
 }
 
-/// Recognizes a record in another batch.
+/// Identifies a record by its content, so that a retry is recognized even in another batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecordId {
-    /// A hash of value and headers in the upper half, and of the key in the lower.
+    /// The upper 32 bits are a hash of the value and headers, and the lower 32 bits a hash of the
+    /// key.
     pub content: u64,
     pub timestamp: i64,
 }
 
 impl RecordId {
-    /// Returns a hash of the key, which is the same for all records without one.
+    /// Returns a hash of the key. All records without a key have the same hash.
     pub(crate) fn key_hash(&self) -> u64 {
         self.content & u64::from(u32::MAX)
     }
@@ -220,13 +232,15 @@ impl RecordId {
 pub(crate) struct Delivery {
     pub client: ClientIndex,
     pub node: BrokerId,
-    /// From the requested offset to the end of the last complete batch, with markers and gaps.
+    /// The offsets from the fetch offset to the end of the last complete batch, including
+    /// transaction markers and compacted offsets.
     pub offsets: Range<i64>,
-    /// Without transaction markers.
+    /// The number of records, not counting transaction markers.
     pub count: u64,
-    /// Whether it has transactional batches, and the client asked for `read_uncommitted`.
+    /// Whether the response has transactional batches and the client fetched with
+    /// `read_uncommitted`.
     pub may_be_aborted: bool,
-    /// The first batch's timestamp on the run's axis, or 0 if it is earlier.
+    /// The first batch's timestamp as time since the run began, or 0 if it is earlier.
     pub created_ms: RunMs,
     pub at_ms: RunMs,
 }
@@ -237,7 +251,8 @@ pub(crate) struct GroupOffsets {
     pub commits: Vec<Commit>,
     /// The committed offsets that OffsetFetch returned.
     pub fetched: BTreeSet<i64>,
-    /// Whether a member has asked for the offset, or a reader has committed one.
+    /// Whether the group really consumes the partition: a member has fetched its committed offset,
+    /// or a process that reads the partition has committed an offset.
     pub is_consumed: bool,
 }
 
@@ -247,13 +262,13 @@ pub(crate) struct GroupOffsets {
 pub(crate) struct Commit {
     pub client: ClientIndex,
     pub offset: i64,
-    /// Whether it came from outside the group's membership, like an admin tool's.
+    /// Whether the commit has no group generation, like a commit of an admin tool.
     pub is_standalone: bool,
     pub is_transactional: bool,
     pub sent_ms: RunMs,
 }
 
-/// Makes `span` end at `now`, and begin there if it is new.
+/// Extends `span` to `now`. If there is no span yet, it also begins at `now`.
 pub(crate) fn extend(span: &mut Option<Range<RunMs>>, now: RunMs) {
     span.get_or_insert(now..now).end = now;
 }
@@ -307,7 +322,8 @@ impl History {
         }
     }
 
-    /// Returns a client's instance if that is known, and otherwise the actor itself.
+    /// Returns the application instance of a client if it is known, and otherwise `actor`
+    /// unchanged.
     pub(crate) fn owner(&self, actor: Actor) -> Actor {
         let Actor::Client(client) = actor else {
             return actor;
@@ -358,7 +374,7 @@ impl History {
         deliveries.filter(|delivery| delivery.offsets.contains(&place.offset))
     }
 
-    /// Returns the attempt that was acknowledged with this place.
+    /// Returns the acknowledged attempt that wrote the record at `place`.
     pub(crate) fn write_of(&self, place: &Place) -> Option<&Attempt> {
         self.partitions
             .get(&place.partition)?
@@ -382,7 +398,7 @@ impl History {
             .flat_map(|group| &group.commits)
     }
 
-    /// Returns the first commit of a later offset since a time.
+    /// Returns the first commit since `since_ms` whose offset is past the record at `place`.
     pub(crate) fn commit_past(&self, place: &Place, since_ms: RunMs) -> Option<&Commit> {
         self.commits_of(&place.partition)
             .find(|commit| commit.offset > place.offset && commit.sent_ms >= since_ms)
@@ -417,7 +433,7 @@ impl Attempt {
         self.acks != 0 && !self.is_acknowledged()
     }
 
-    /// Returns the base offset that the client was told.
+    /// Returns the base offset in the acknowledgement, if there was one.
     pub(crate) fn offset(&self) -> Option<i64> {
         match self.outcome {
             Outcome::Acknowledged(offset) => offset,
@@ -458,7 +474,8 @@ impl BatchId {
     }
 }
 
-/// Identifies the records of one complete batch, by the timestamps that their producer set.
+/// Returns the ids of the records in one complete batch. The ids use the timestamps that the
+/// producer set, even on a topic with LogAppendTime.
 pub(crate) fn record_ids(batch: &[u8]) -> Result<Vec<RecordId>, BatchError> {
     let mut header = BatchHeader::parse(batch)?;
     header.attributes = header

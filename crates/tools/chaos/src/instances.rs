@@ -18,7 +18,8 @@ use crate::{
 
 /// The time that the application gets after SIGTERM, to flush and commit.
 pub(crate) const GRACE: Duration = Duration::from_secs(30);
-/// How long an instance may take to notice that it was fenced.
+/// If an instance exits within this time after a fault has fenced it, the exit counts as a reaction
+/// to the fencing.
 const FENCING_NOTICE: Duration = Duration::from_secs(20);
 
 /// The user's application.
@@ -27,7 +28,8 @@ pub struct Command {
     pub program: Program,
     /// The number of copies that run at once.
     pub instances: usize,
-    /// Whether it ends by itself after the faults. Otherwise it is stopped.
+    /// Whether the application exits by itself after the faults (`--wait-for-exit`). Otherwise the
+    /// run stops it with SIGTERM.
     pub waits_for_exit: bool,
     pub echo: Echo,
 }
@@ -45,27 +47,29 @@ pub enum Program {
 pub(crate) struct Exit {
     pub index: usize,
     pub ending: Ending,
-    /// Whether a fault had just taken its partitions or its transaction away, or rejected its write.
+    /// Whether a fault had just taken away the instance's partitions or transaction, or rejected
+    /// its write.
     pub was_fenced: bool,
 }
 
 pub(crate) struct Instances<'a> {
-    /// Without one there are no instances.
+    /// The application to run. `None` if the run has no instances.
     pub command: Option<&'a Command>,
     pub service: Option<&'a ComposeService>,
     pub environment: Environment,
-    /// The directory that all instances share.
+    /// The directory for application state, which all instances share (`OTTLA_CHAOS_STATE`).
     pub state: &'a Path,
-    /// The directory for their output.
+    /// The directory for the instances' captured output.
     pub logs: &'a Path,
     pub proxy: &'a Proxy,
     pub clock: Clock,
-    /// By index, from 0.
+    /// The running instances, by their index from 0.
     pub running: RefCell<BTreeMap<usize, Instance>>,
 }
 
 pub(crate) struct Instance {
-    /// For a container, the `docker` command that passes on its output, exit code and SIGTERM.
+    /// The instance's process. For a container, this is the attached `docker start` command, which
+    /// forwards output, exit code and SIGTERM.
     process: Application,
     container: Option<Container>,
     fenced_at: Option<Instant>,
@@ -78,7 +82,7 @@ struct Container {
 }
 
 impl Instance {
-    /// Returns whether the process is or was one of this instance's.
+    /// Returns whether the process `pid` belongs to this instance, or did so before it ended.
     fn has_had(&self, pid: u32) -> bool {
         match &self.container {
             Some(container) => container.pid == Some(pid),
@@ -174,8 +178,8 @@ impl Instances<'_> {
         self.running.borrow().keys().next().copied()
     }
 
-    /// Finds an instance that has exited, and stops the processes that it has left.
-    /// `fenced_pids` are the processes to which a coordinator has just refused a commit.
+    /// Finds an instance that has exited, and kills its remaining processes. `fenced_pids` are the
+    /// processes whose commit a coordinator has recently refused.
     pub(crate) async fn reap(&self, fenced_pids: &[u32]) -> Option<Exit> {
         let exit = self
             .running
@@ -249,7 +253,7 @@ impl Instances<'_> {
         Ok(())
     }
 
-    /// Removes an instance from the running ones, and tells the history which clients were its own.
+    /// Removes an instance from `running`, and records in the history which clients belonged to it.
     fn take(&self, index: usize) -> Option<Instance> {
         let instance = self.running.borrow_mut().remove(&index)?;
         self.proxy.attribute(index, |pid| instance.has_had(pid));
@@ -262,7 +266,8 @@ impl Instances<'_> {
 
     async fn remove(&self, container: Option<Container>) {
         if let Some((service, container)) = self.service.zip(container) {
-            // The kill fails if it has exited, and the end of the run removes what is left.
+            // Errors are ignored: the kill fails if the container has already exited, and the end
+            // of the run removes any container that is left.
             let _ = service.act("kill", &container.id).await;
             let _ = service.act("rm", &container.id).await;
             self.proxy

@@ -5,11 +5,14 @@
 //! ```
 //!
 //! # Invariants
-//! * A run passes only with evidence that its faults took effect and that its clients met them.
+//! * A run passes only with evidence that its faults took effect, and that its clients were active
+//!   during them.
 //! * No fault exceeds what the cluster promises to survive, unless the plan allows it.
 //! * Every fault is undone, however the run ends.
 //!
-//! The proxy and the instances write one history of the run, which checks and reports read (ADR 71).
+//! The proxy and the application's instances write one history of the run, which the checks and
+//! reports read (ADR 71). A *finding* is a problem of the application, a *failure* is a problem of
+//! the cluster, and a *gap* is a reason why the run has no verdict.
 //!
 //! Start with [`Plan`], then [`run()`].
 

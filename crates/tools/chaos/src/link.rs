@@ -1,8 +1,9 @@
-//! Passes the bytes of a TCP connection through a network that can be cut or slow.
+//! Forwards the bytes of a TCP connection through a simulated network, which can be partitioned or
+//! slow.
 //!
 //! # Invariants
-//! * No byte is lost or reordered, and the end of the stream travels like a byte: nobody learns
-//!   through a cut that the other side has closed.
+//! * No byte is lost or reordered. The end of the stream is held back like a byte, so during a
+//!   partition neither side learns that the other side has closed.
 
 use std::{io, time::Duration};
 
@@ -14,10 +15,11 @@ use tokio::{
 };
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// With `CHUNK_BYTES`, bounds the memory of one direction. Beyond it the sender's TCP window fills.
+/// Together with `CHUNK_BYTES`, bounds the buffered bytes in one direction. When the buffer is
+/// full, TCP flow control blocks the sender.
 const CHUNKS_IN_FLIGHT: usize = 256;
 
-/// The network between a node and the other nodes, or between a node and the clients.
+/// The state of the network between a node and the other nodes, or between a node and the clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Link {
     #[default]
@@ -28,7 +30,8 @@ pub(crate) enum Link {
     Delayed(Duration),
 }
 
-/// The links that a connection crosses. Any of them cuts it, and the longest delay applies.
+/// The network links that a connection crosses. The connection is blocked if any link is
+/// partitioned, and otherwise has the longest of their delays.
 #[derive(Clone, Debug)]
 pub(crate) struct Route(pub Vec<watch::Receiver<Link>>);
 
@@ -63,7 +66,7 @@ impl Route {
     }
 
     /// Copies `from` to `to` until `from` ends or fails, and then shuts `to` down. A delay adds
-    /// latency, but does not make one chunk wait for the delay of the one before.
+    /// latency but does not reduce throughput, because the delays of consecutive chunks overlap.
     ///
     /// # Errors
     /// `to` cannot be written.
@@ -109,7 +112,7 @@ mod tests {
     const DELAY: Duration = Duration::from_millis(30);
 
     #[tokio::test]
-    async fn a_delay_and_a_cut_hold_bytes_and_the_close() {
+    async fn a_delay_or_partition_holds_back_both_the_bytes_and_the_end_of_the_stream() {
         let (link, watched) = watch::channel(Link::Delayed(DELAY));
         let (mut near, mut from) = duplex(64);
         let (mut to, mut far) = duplex(64);

@@ -24,13 +24,14 @@ pub struct Client {
     pub name: String,
     /// Name and version of the client library, if it reported them (KIP-511).
     pub software: Option<String>,
-    /// What it did, such as "producer, acks=1, not idempotent" or "consumer in group billing".
+    /// The client's roles, such as "producer, acks=1, not idempotent" or "consumer in group
+    /// billing".
     pub roles: Vec<String>,
     pub records_acknowledged: u64,
     pub records_delivered: u64,
     /// What cannot be known about this client from the requests, and why.
     pub unknowns: Vec<String>,
-    /// The longest stall for each of the faults that were passed to the diagnosis, in their order.
+    /// For each fault of the run, in order, the longest time in which the client made no progress.
     /// `None` if the client had nothing to wait for.
     pub stalls_ms: Vec<Option<u64>>,
     /// The slowest write that completed in each second, with its retries: (time, latency in ms).
@@ -41,11 +42,11 @@ pub struct Client {
 #[derive(Clone, Debug, Serialize)]
 pub struct Series {
     pub name: String,
-    /// (time, value), about once a second. A second without a value has no point.
+    /// The points as (time, value), about one per second. A second without a value has no point.
     pub points: Vec<(RunMs, u64)>,
 }
 
-/// From the start of a fault until the cluster had recovered.
+/// The period from the start of a fault until the cluster had recovered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
     pub start_ms: RunMs,

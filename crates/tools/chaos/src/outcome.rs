@@ -16,7 +16,8 @@ use crate::{
     starvation::Load,
 };
 
-/// The only gap of a run that had no fault, and in which nothing else went wrong.
+/// The reason why a run without faults has no verdict. It is added only if there is no other reason
+/// and no failure.
 pub(crate) const NO_FAULT: &str = "no fault was injected";
 
 /// Whether the cluster and the application passed a chaos run.
@@ -25,7 +26,7 @@ pub(crate) const NO_FAULT: &str = "no fault was injected";
 pub enum Verdict {
     Passed,
     Failed,
-    /// Nothing failed, but the run does not show that nothing would.
+    /// Nothing failed, but the run lacks the evidence to pass. [`Outcome::gaps`] says why.
     #[default]
     #[serde(rename = "no_verdict")]
     Inconclusive,
@@ -42,7 +43,8 @@ pub struct Outcome {
     pub duration_ms: RunMs,
     /// What the cluster did wrong.
     pub failures: Vec<String>,
-    /// The time limits that the cluster exceeded, until `decide` makes them failures or gaps.
+    /// The time limits that the cluster exceeded. `decide` moves them to `failures`, or to `gaps`
+    /// if the machine was overloaded.
     #[serde(skip)]
     pub(crate) timeouts: Vec<String>,
     #[serde(skip)]
@@ -52,20 +54,21 @@ pub struct Outcome {
     pub(crate) is_unfinished: bool,
     /// What was found about the application and its clients, the most important first.
     pub findings: Vec<Finding>,
-    /// What the verdict covers, and what it does not.
+    /// The properties that the run checked, with their results, and the properties that it could
+    /// not check.
     pub properties: Vec<Property>,
     /// The faults that were not injected, as `--faults` names them.
     pub untried_faults: Vec<String>,
-    /// Why the run cannot pass.
+    /// The reasons why the run cannot pass even if nothing failed, such as missing evidence.
     pub gaps: Vec<String>,
     /// Remarks that do not affect the verdict.
     pub notes: Vec<String>,
     pub faults: Vec<Injected>,
     pub clients: Vec<Client>,
     pub leaders: Vec<Leaders>,
-    /// In records per second.
+    /// The records that were written and delivered per second.
     pub throughput: Vec<Series>,
-    /// For each group, the offsets between its commits and the ends of its partitions.
+    /// For each group, its consumer lag in offsets over time.
     pub lag: Vec<Series>,
     /// What the instances did. Fetches, writes and commits are a sample.
     pub events: Vec<Step>,
@@ -75,17 +78,18 @@ pub struct Outcome {
     pub check_output: Vec<String>,
     /// The rounds that were started, in the format of `--scenario`.
     pub scenario: String,
-    /// Those rounds. Their faults correspond to `faults`.
+    /// The rounds that were started. Their faults correspond one to one to `faults`.
     #[serde(skip)]
     pub(crate) rounds: Vec<Round>,
-    /// Set if this is the smallest of several failed runs.
+    /// The result of shrinking, if the run was repeated to find the fewest faults that fail.
     pub shrinking: Option<Shrinking>,
     /// For how long a node may stay demoted after the latest round.
     #[serde(skip)]
     pub(crate) healthy_period: Duration,
-    /// The output of the instances and the nodes' logs and data, after [`Outcome::keep_files`].
+    /// The directory with the instances' output and the nodes' logs and data, if
+    /// [`Outcome::keep_files`] has kept it.
     pub directory: Option<PathBuf>,
-    /// That directory, until then.
+    /// The run's temporary directory, until [`Outcome::keep_files`] keeps or deletes it.
     #[serde(skip)]
     pub(crate) files: Option<TempDir>,
 }
@@ -95,22 +99,23 @@ pub struct Outcome {
 pub struct Shrinking {
     /// The number of faults in the first failed run.
     pub faults_before: usize,
-    /// The fewest that failed. If that is 0 and no `--reset` was given, the outcome is still the first run's.
+    /// The fewest faults with which a run failed. If this is 0 and no `--reset` was given, the
+    /// outcome still describes the first run.
     pub faults_after: usize,
-    /// How often the remaining faults were run, and how many of those runs had the same failure.
+    /// How often the smallest scenario was run. `failed_runs` of these runs had the same failure.
     pub runs: usize,
     pub failed_runs: usize,
     /// Why the search did not try all its candidates.
     pub cut_short: Option<String>,
 }
 
-/// A fault as it happened.
+/// A fault that was injected, with its times and the evidence of its effect.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Injected {
     pub kind: &'static str,
     /// Such as "node 2 (controller) is killed".
     pub description: String,
-    /// Empty for a fault of the application.
+    /// The nodes that the fault hit. Empty for a fault of the application.
     pub nodes: Vec<i32>,
     pub start_ms: RunMs,
     pub end_ms: RunMs,
@@ -118,15 +123,16 @@ pub struct Injected {
     pub recovered_ms: Option<RunMs>,
     /// What showed that the fault took effect. `None` if nothing did.
     pub evidence: Option<String>,
-    /// `None` if no writes were probed during the fault.
+    /// The result of the probe writes during the fault. `None` if there were none.
     pub progress: Option<Progress>,
 }
 
-/// How the run's own writes fared while a fault lasted (guarantee `majority-stays-writable`).
+/// How long the probe writes of `ottla chaos` waited while a fault lasted (guarantee
+/// `majority-stays-writable`).
 #[derive(Clone, Debug, Serialize)]
 pub struct Progress {
     pub longest_wait_ms: u64,
-    /// The partitions that acknowledged nothing for that long, so that the check gave up.
+    /// The partitions that acknowledged no probe write within the time limit.
     pub stalled: Vec<String>,
 }
 
@@ -134,7 +140,8 @@ pub struct Progress {
 #[derive(Clone, Debug, Serialize)]
 pub struct Leaders {
     pub name: String,
-    /// (time, node) at each change. `None` if there was no leader, or it is unknown.
+    /// The changes of the leader, as (time, node). The node is `None` if there was no leader, or
+    /// the leader is unknown.
     pub changes: Vec<(RunMs, Option<i32>)>,
 }
 
@@ -208,7 +215,8 @@ impl Outcome {
         self.faults.iter().map(window).collect()
     }
 
-    /// Sets the verdict. A failure stands even if the run is incomplete, unless starvation explains it.
+    /// Sets the verdict. A failure counts even if the run is incomplete, unless it is a missed time
+    /// limit on an overloaded machine.
     pub(crate) fn decide(&mut self, policy: &Policy) {
         let mut excused = BTreeSet::new();
         for finding in &mut self.findings {
@@ -264,7 +272,8 @@ impl Outcome {
         };
     }
 
-    /// `excused` has the kinds of the findings that a starved machine may have caused.
+    /// Sets the status of each property that a finding refutes. `excused` has the kinds of findings
+    /// that an overloaded machine may have caused.
     fn decide_properties(&mut self, excused: &BTreeSet<FindingKind>) {
         for property in &mut self.properties {
             let mut findings = self.findings.iter();
@@ -366,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_passes_only_with_evidence() {
+    fn a_run_passes_only_with_evidence_that_its_faults_took_effect() {
         assert_eq!(verdict(|_| {}), Verdict::Passed);
         assert_eq!(verdict(|o| o.faults.clear()), Verdict::Inconclusive);
         assert_eq!(
@@ -408,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn the_policy_moves_the_line() {
+    fn the_policy_decides_which_kinds_of_findings_fail_the_run() {
         assert_eq!(
             verdict(|o| o.findings.push(found(FindingKind::Reordered))),
             Verdict::Passed
@@ -420,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn starvation_excuses_a_time_limit_and_no_loss() {
+    fn an_overloaded_machine_excuses_a_missed_time_limit_but_not_lost_records() {
         let starved = |kind| {
             verdict(|outcome| {
                 outcome.load = Load::Busy(String::new());
@@ -438,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_stands_without_evidence() {
+    fn a_failure_fails_the_run_even_without_evidence_that_a_fault_took_effect() {
         let lost = |outcome: &mut Outcome| {
             outcome.faults.clear();
             outcome.findings[0].severity = Severity::Failure;

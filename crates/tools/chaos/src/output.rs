@@ -15,14 +15,16 @@ use serde::Serialize;
 
 use crate::clock::{Clock, RunMs};
 
-/// The nodes share the disk, so an instance that prints without end must not fill it.
+/// The size limit of one output file. The nodes use the same disk, so an instance that prints
+/// endlessly must not fill it.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// A longer line is split.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 const SHOWN_CHARACTERS_MAX: usize = 500;
 /// An excerpt has at most this many lines from its start, and as many from its end.
 const EXCERPT_LINES: usize = 50;
-/// Of the lines that differ only in their digits, an excerpt has this many in each period.
+/// An excerpt has at most this many lines per `SIMILAR_PERIOD_MS` that differ only in their
+/// hexadecimal digits.
 const SIMILAR_LINES_MAX: usize = 3;
 const SIMILAR_PERIOD_MS: u64 = 5_000;
 
@@ -39,7 +41,7 @@ pub enum Echo {
 pub struct OutputLine {
     /// When the line arrived, which is late if the application buffers its output.
     pub at_ms: RunMs,
-    /// From 1.
+    /// The number of the instance, starting at 1.
     pub instance: usize,
     pub text: String,
 }
@@ -61,7 +63,7 @@ pub(crate) fn path(directory: &Path, index: usize) -> PathBuf {
     directory.join(format!("instance-{}.log", index + 1))
 }
 
-/// A pipe into a file.
+/// A pipe whose lines a background thread appends to a file.
 pub(crate) struct Capture {
     pub pipe: PipeWriter,
     /// Finishes when the pipe is closed, and the file has all its lines.
@@ -121,8 +123,8 @@ fn copy_lines(
     }
 }
 
-/// Returns what the instances printed in a period, in order of time, without most repetitions.
-/// A line that has one of the `words` never counts as a repetition.
+/// Returns what the instances printed in a period, in order of time, and omits most repetitive
+/// lines. A line that contains one of `words` is never omitted as repetitive.
 pub(crate) fn excerpt(
     directory: &Path,
     instances: usize,
@@ -190,7 +192,8 @@ fn parse(entry: &str, index: usize) -> Option<OutputLine> {
     })
 }
 
-/// Unlike [`BufRead::lines`], it bounds a line's length and accepts any bytes.
+/// Returns the lines of `source`. Unlike [`BufRead::lines`], this bounds the length of a line and
+/// accepts invalid UTF-8.
 fn lines(source: impl Read) -> impl Iterator<Item = String> {
     let mut source = BufReader::new(source);
     std::iter::from_fn(move || {

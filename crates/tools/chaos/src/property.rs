@@ -1,4 +1,5 @@
-//! The claims that a verdict consists of.
+//! The properties that a run checks, such as "every acknowledged record is stored", and their
+//! results.
 
 use serde::Serialize;
 
@@ -10,7 +11,7 @@ pub struct Property {
     /// Such as "every acknowledged record is stored".
     pub claim: String,
     pub status: Status,
-    /// Why it was not checked, or the extent of the check.
+    /// Why the claim was not checked, or how much was checked, such as "500 records".
     pub remark: Option<String>,
     /// A finding of one of these kinds refutes the claim.
     #[serde(skip)]
@@ -23,7 +24,7 @@ pub struct Property {
 pub enum Status {
     Passed,
     NotChecked,
-    /// It does not hold, and that does not fail the run, for example because of `--allow`.
+    /// The claim does not hold, but that does not fail the run, for example because of `--allow`.
     Allowed,
     Failed,
 }
@@ -66,7 +67,8 @@ impl Property {
         self
     }
 
-    /// Marks a claim about the cluster as failed, for which there are no kinds of findings.
+    /// Marks the claim as failed if `has_failed`. This is for claims about the cluster, which no
+    /// [`FindingKind`] refutes.
     pub(crate) fn failed_if(mut self, has_failed: bool) -> Property {
         if has_failed {
             self.status = Status::Failed;

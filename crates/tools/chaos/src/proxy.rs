@@ -1,10 +1,12 @@
 //! A proxy between the clients and the brokers that understands Kafka's protocol. It records what
-//! was sent, acknowledged, delivered and committed, and that record survives the death of any node.
+//! was sent, acknowledged, delivered and committed, in a history that survives the death of any
+//! node.
 //!
 //! # Invariants
-//! * Frames pass unchanged unless a trap is set, except that broker addresses become the proxy's.
+//! * Frames pass unchanged, except that broker addresses are replaced with the proxy's, and that a
+//!   trap (`proxy/trap.rs`) can hold or alter a frame to inject a fault.
 //! * A client cannot tell the proxy from the node: it refuses, hangs and closes when the node does.
-//! * Traffic that could not be recorded is reported as a gap.
+//! * If some traffic could not be recorded, the run has no verdict.
 
 mod addresses;
 mod connection;
@@ -51,11 +53,11 @@ use crate::{
     observed::{Observed, Window},
 };
 
-/// Time for the requests of clients that have exited to reach the nodes.
+/// How long `finish` waits for the last requests of exited clients to reach the nodes.
 const DRAIN: Duration = Duration::from_secs(2);
 const TIMEOUTS_MAX: usize = 100;
 
-/// One listener per broker. Dropping it closes all connections.
+/// The proxy, with one listener per broker. Dropping it closes all connections.
 pub(crate) struct Proxy {
     shared: Arc<Shared>,
     links: BTreeMap<BrokerId, watch::Sender<Link>>,
@@ -63,10 +65,11 @@ pub(crate) struct Proxy {
     _stop: DropGuard,
 }
 
-/// What the clients have used so far.
+/// The partitions, groups and features that the clients have used so far, by which faults are
+/// chosen and aimed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InUse {
-    /// The most written ones first.
+    /// The partitions that clients have used, with the most frequently written first.
     pub partitions: Vec<TopicPartition>,
     pub groups: Vec<String>,
     pub transactional_ids: Vec<String>,
@@ -75,7 +78,8 @@ pub(crate) struct InUse {
     pub has_weak_acks: bool,
     /// Whether the application's own code must abort a transaction that fails.
     pub handles_aborts: bool,
-    /// Whether a client has a known bug of its library, and so gets milder faults by default.
+    /// Whether a client uses a library with a known hang (see `library::can_hang`). The default
+    /// schedule then avoids killing all nodes.
     pub has_fragile_client: bool,
 }
 
@@ -95,7 +99,8 @@ impl Default for Entrance {
     }
 }
 
-/// The proxy's one trap. Dropping it releases all that it holds.
+/// A guard for the trap that is currently set; the proxy has at most one. Dropping the guard
+/// releases all requests that the trap holds.
 pub(crate) struct SetTrap<'a> {
     shared: &'a Shared,
     trap: Arc<Trap>,
@@ -175,7 +180,8 @@ impl Proxy {
         }
     }
 
-    /// Sets a trap. The previous one must have been dropped.
+    /// Sets a trap for the request or response that `bait` describes. The guard of the previous
+    /// trap must have been dropped.
     pub(crate) fn set_trap(&self, bait: Bait) -> SetTrap<'_> {
         let trap = Arc::new(Trap::new(bait));
         *self.shared.trap.lock() = Some(trap.clone());
@@ -185,12 +191,13 @@ impl Proxy {
         }
     }
 
-    /// Returns the table by which connections from containers are attributed to a process.
+    /// Returns the map from a container's IP address to its pid, by which connections from
+    /// containers are attributed to a process.
     pub(crate) fn containers(&self) -> watch::Sender<BTreeMap<IpAddr, u32>> {
         self.shared.containers.clone()
     }
 
-    /// Looks at the history so far. All traffic waits meanwhile.
+    /// Calls `look` with the history so far. All traffic is blocked during the call.
     pub(crate) fn inspect<T>(&self, look: impl FnOnce(&History) -> T) -> T {
         look(&self.shared.recorder.lock().history)
     }
@@ -214,7 +221,8 @@ impl Proxy {
             .extend(pids.filter(|pid| belongs(*pid)).map(|pid| (pid, index)));
     }
 
-    /// Adds the members that a coordinator has removed after a timeout, which no request shows.
+    /// Adds an event for each group member that a coordinator removed after a timeout. No request
+    /// shows that, so it is read from the cluster's event log.
     pub(crate) async fn record_timeouts(&self, admin: &Admin) {
         let filter = EventFilter {
             limit: TIMEOUTS_MAX,
@@ -278,7 +286,7 @@ impl Proxy {
         self.shared.recorder.lock().has_acknowledgement
     }
 
-    /// Closes the proxy, and returns the history. Call it when the clients have stopped.
+    /// Closes the proxy, and returns the history. Call this after the clients have stopped.
     pub(crate) async fn finish(self) -> History {
         let shared = &self.shared;
         for link in self.links.values() {

@@ -63,10 +63,11 @@ use crate::{
     workload::{Names, Workload},
 };
 
-/// The time that a running cluster gets to show that it is healthy.
+/// How long to wait for an already running cluster to report that it is healthy.
 const ATTACH_LIMIT: Duration = Duration::from_secs(5);
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// The report has the application's output from this long before a finding's story, and after it.
+/// The report shows the application's output from this long before a finding's first step until
+/// this long after its last step.
 const OUTPUT_MARGIN_MS: u64 = 5_000;
 
 /// What a run needs from the program around it.
@@ -75,15 +76,16 @@ pub struct Hooks {
     pub progress: fn(&str),
     /// Compares the replicas of these topics.
     pub check_replicas: fn(ClientConfig, Vec<String>) -> LocalBoxFuture<'static, ReplicaCheck>,
-    /// The number of interrupts so far. The first ends the faults, the second skips the checks.
+    /// The number of interrupts (Ctrl-C) so far. The first interrupt ends the faults, and the
+    /// second skips the checks.
     pub interrupts: watch::Receiver<u32>,
     /// Creates a client of the schema registry at these URLs.
     pub schemas: fn(&str) -> Box<dyn Schemas>,
-    /// Set for [`Faults::OnCall`].
+    /// The connection to the user's tests. Set only for [`Faults::OnCall`].
     pub service: Option<Service>,
 }
 
-/// The replicas are consistent if both lists are empty.
+/// The result of comparing replicas. They are consistent if both lists are empty.
 #[derive(Default)]
 pub struct ReplicaCheck {
     pub violations: Vec<String>,
@@ -103,7 +105,8 @@ impl Hooks {
     }
 }
 
-/// Runs `plan`, which has passed [`Plan::check`]. An error means that no fault was injected.
+/// Runs `plan`, which must have passed [`Plan::check`]. Fails only if the run could not start,
+/// before any fault was injected.
 pub fn run<'a>(plan: &'a Plan, hooks: &'a Hooks) -> LocalBoxFuture<'a, Result<Outcome>> {
     Box::pin(async move {
         let nonce = rand::random();
@@ -118,7 +121,8 @@ pub fn run<'a>(plan: &'a Plan, hooks: &'a Hooks) -> LocalBoxFuture<'a, Result<Ou
             directory,
         } = run_once(plan, hooks, nonce, Purpose::Test).await?;
         if let Some((expected, outputs)) = expected.zip(evidence.outputs) {
-            // The output of a cache or a window depends on the pace, so the second baseline has the test's.
+            // The output of an application with caches or time windows depends on the input rate,
+            // so the second baseline is fed as slowly as the test run.
             let compared = audit::baseline::compare(
                 &expected,
                 &outputs,
@@ -165,7 +169,7 @@ fn attach_output(directory: &Path, instances: usize, outcome: &mut Outcome) {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Test,
-    /// With the time over which the input is spread.
+    /// A run without faults, whose input is spread over this time.
     Baseline(Duration),
 }
 
@@ -291,7 +295,7 @@ struct Run<'a> {
     hooks: &'a Hooks,
     cluster: &'a dyn Cluster,
     directory: &'a Path,
-    /// Reaches the brokers without the proxy, as does `admin`.
+    /// A client configuration that bypasses the proxy. `admin` bypasses it too.
     direct: ClientConfig,
     admin: Admin,
     names: Names,
@@ -327,8 +331,8 @@ impl Run<'_> {
         prepared.map(|()| evidence)
     }
 
-    /// Waits for a healthy cluster, creates the topics, and refuses faults that it cannot take.
-    /// Sets `has_topics` once the workload's topics may exist.
+    /// Waits for a healthy cluster, refuses faults that are unsupported or unsafe on it, and
+    /// creates the topics. Sets `has_topics` once the built-in workload's topics may exist.
     async fn prepare(&self, has_topics: &mut bool) -> Result {
         self.plan.check_support(self.cluster)?;
         let limit = if self.plan.has_user_data() && !self.cluster.was_repaired() {
@@ -367,7 +371,8 @@ impl Run<'_> {
         }
     }
 
-    /// Starts the proxy, and returns the variables by which an application finds it and `state`.
+    /// Starts the proxy, and returns it with the environment variables that tell an application the
+    /// proxy's address and the directory `state`.
     async fn start_proxy(&self, clock: Clock, state: &Path) -> Result<(Proxy, Environment)> {
         let site = self.site;
         let mut environment = Environment::new();
@@ -387,13 +392,15 @@ impl Run<'_> {
             ),
         }
         let proxy = Proxy::start(&site.upstream, clock, entrance).await?;
-        // A container may run as any user. Others on this host cannot pass the parent directory.
+        // The state directory is writable for everyone, because a container may run as any user.
+        // Other users of this host cannot enter its parent directory.
         fs::create_dir(state)
             .and_then(|()| fs::set_permissions(state, PermissionsExt::from_mode(0o777)))
             .context("create a directory")?;
         environment.extend([
             ("KAFKA_BOOTSTRAP_SERVERS", proxy.bootstrap()),
-            // Otherwise an `ottla` command in a test script would act on the user's own cluster.
+            // Without this variable, an `ottla` command in a test script would act on the user's
+            // own cluster.
             ("OTTLA_BOOTSTRAP", proxy.bootstrap()),
             ("OTTLA_CHAOS_STATE", state.display().to_string()),
         ]);
@@ -450,7 +457,7 @@ impl Run<'_> {
         outcome.leaders = survey.history();
         outcome.gaps.extend(ran.err().map(|error| error.0));
         outcome.findings.extend(findings.take());
-        // A rig overloads its machine on purpose.
+        // An external test rig overloads its machine on purpose, so load excuses nothing there.
         if !matches!(self.plan.nodes, Nodes::Rig(_)) {
             outcome.load = load.load();
         }
@@ -539,12 +546,13 @@ impl Run<'_> {
         outcome.findings.extend(observed.findings);
         outcome.clients = observed.clients;
         outcome.throughput = observed.throughput;
-        // Without faults the reason is already known.
+        // If no fault was injected, the outcome already has a better reason for having no verdict.
         if !outcome.faults.is_empty() {
             outcome.gaps.extend(observed.gaps);
         }
         if self.plan.is_built_in() {
-            // The history shows what the requests cannot.
+            // The built-in workload records its own operations, so nothing about its clients is
+            // unknown.
             outcome
                 .clients
                 .iter_mut()

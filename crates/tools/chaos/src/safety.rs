@@ -4,7 +4,7 @@
 
 use crate::fault::{Loss, Round, Target};
 
-/// What the promises depend on.
+/// The properties of a cluster that decide which faults it promises to survive.
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
     pub(crate) voters: usize,
@@ -13,9 +13,9 @@ pub(crate) struct Facts {
 
 #[derive(Clone, Debug)]
 pub(crate) struct TopicFacts {
-    /// For messages, such as "topic orders".
+    /// How messages name the topic, such as "topic orders".
     pub(crate) name: String,
-    /// The replica count of its least replicated partition.
+    /// The replica count of the topic's least replicated partition.
     pub(crate) replicas: usize,
     /// Whether replicas sync a record before they acknowledge it (`flush.messages=1`).
     pub(crate) is_synced: bool,
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_is_refused_only_beyond_a_promise() {
+    fn a_round_is_refused_only_if_the_cluster_does_not_promise_to_survive_it() {
         let none = "a=b";
         let page = "log.flush.interval.messages=1000";
         let single = "default.replication.factor=1";
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_copy_is_never_destroyed() {
+    fn a_fault_that_could_destroy_the_only_replica_is_refused() {
         let mut facts = Facts::of_new_cluster(&[]);
         facts.voters = 1;
         assert_eq!(exceeded("wipe 1 for 1s", &facts), "unique-node-identity");

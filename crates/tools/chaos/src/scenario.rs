@@ -10,7 +10,7 @@ use std::{fmt, time::Duration};
 
 use crate::fault::{Action, Fault, Kind, Round, STUTTER_PERIOD, Target};
 
-/// The time without faults before a round that no `wait` precedes.
+/// The default time without faults before a round, if no `wait` line precedes it.
 const WAIT: Duration = Duration::from_secs(2);
 /// The longest duration of a run, and of anything in it.
 pub const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -123,7 +123,7 @@ pub(crate) fn print(rounds: &[Round]) -> String {
     rounds.iter().map(lines).collect()
 }
 
-/// The round's line of a scenario, without its `wait`.
+/// Formats the round as a line of a scenario, without the preceding `wait` line.
 impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, fault) in self.faults.iter().enumerate() {
@@ -148,7 +148,7 @@ mod tests {
     use crate::fault::KINDS;
 
     #[test]
-    fn a_scenario_is_read_and_written() {
+    fn a_parsed_scenario_can_be_printed_and_parsed_again() {
         let text = "# comment\nkill leader:orders:0 for 5s # why\n\nwait 1m\nwait 500ms\n\
                     delay 2 for 6s by 0.3s and freeze coordinator:a:b for 1.1s after 1s\n";
         let (lines, rounds): (Vec<_>, Vec<_>) = parse(text, KINDS).unwrap().into_iter().unzip();
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_its_line_and_cause() {
+    fn a_scenario_error_names_its_line_and_cause() {
         for (line, cause) in [
             ("crash 1 for 1s", "the faults are kill, stop"),
             ("kill 1 5s", "expected `FAULT TARGET for DURATION`"),

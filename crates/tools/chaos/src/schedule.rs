@@ -1,10 +1,10 @@
-//! Deals rounds of faults from a seed. It reads no clock and no cluster state, so a seed always
-//! gives the same rounds.
+//! Generates random rounds of faults from a seed. It reads no clock and no cluster state, so a seed
+//! always gives the same rounds.
 //!
 //! # Invariants
-//! * Every choice is dealt once before any is repeated.
-//! * A fault that destroys a disk or hits all nodes is alone in its round, unless the schedule is
-//!   harsh. Even then a round destroys at most one disk.
+//! * Every choice is used once before any is repeated, like cards from a shuffled deck.
+//! * A fault that destroys a disk or hits all nodes is alone in its round, unless
+//!   [`Schedule::is_harsh`] is set. Even then a round destroys at most one disk.
 
 mod opening;
 
@@ -16,11 +16,11 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom, seq::SliceRandom}
 pub(crate) use self::opening::Opening;
 use crate::fault::{Fault, Kind, Loss, Round, Scope, Target};
 
-/// A fault that a seeded schedule may deal.
+/// A fault that a seeded schedule may choose, as `--faults` names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
     pub kind: &'static Kind,
-    /// `None` draws a role or a node each time.
+    /// The fault's target. `None` picks a random role or node each time.
     pub target: Option<Target>,
 }
 
@@ -64,7 +64,7 @@ impl Choice {
         }
     }
 
-    /// Returns whether this choice can give `fault`.
+    /// Returns whether a schedule can generate `fault` from this choice.
     pub(crate) fn covers(&self, fault: &Fault) -> bool {
         let is_target = match (&self.target, &fault.target) {
             (None, Target::All) => self.kind.scope == Scope::All,
@@ -128,7 +128,7 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// `hold` replaces the random duration of every fault.
+    /// Creates a schedule. If `hold` is set, every fault lasts that long instead of a random time.
     pub(crate) fn new(
         seed: u64,
         choices: Vec<Choice>,
@@ -191,7 +191,7 @@ impl Iterator for Schedule {
         }
         let faults = dealt.into_iter().map(|choice| self.fault(choice));
         let mut faults: Vec<Fault> = faults.collect::<Option<_>>()?;
-        // The probe of a network fault needs a running node, so that fault goes first.
+        // Begin network faults first, because the probe for their effect needs a running node.
         faults.sort_by_key(|fault| !fault.kind.affects_network());
         for fault in &mut faults[1..] {
             fault.after = self.between(0, 2);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn every_choice_is_dealt_before_any_is_repeated() {
+    fn every_fault_choice_is_used_once_before_any_is_repeated() {
         let count = Choice::defaults(KINDS.iter()).len();
         for seed in 0..100 {
             let faults = rounds(seed, count).into_iter().flat_map(|r| r.faults);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wipe_or_an_outage_of_all_nodes_is_alone() {
+    fn a_wipe_or_an_outage_of_all_nodes_is_the_only_fault_of_its_round() {
         let mut pairs = rounds(1, 2000);
         pairs.retain(|round| round.faults.len() > 1);
         assert!(pairs.len() > 100);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_harsh_round_has_up_to_three_faults_and_destroys_one_disk() {
+    fn a_harsh_round_has_up_to_three_faults_and_destroys_at_most_one_disk() {
         let choices = "wipe,wipe,kill,freeze,power:all,delay".split(',');
         let choices = choices.map(|text| Choice::parse(text, KINDS).unwrap());
         let mut schedule = Schedule::new(1, choices.collect(), &[], None);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_choice_and_hold_fix_target_and_duration() {
+    fn a_given_target_and_hold_time_replace_the_random_target_and_duration() {
         let choice = Choice::parse("freeze:leader:orders", KINDS).unwrap();
         let hold = Some(Duration::from_secs(70));
         for round in Schedule::new(1, vec![choice], &[], hold).take(5) {

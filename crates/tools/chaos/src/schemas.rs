@@ -1,4 +1,4 @@
-//! The schema registry, as far as a run needs it.
+//! The operations of a schema registry that a run needs to feed and compare records.
 
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;

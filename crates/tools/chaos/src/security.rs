@@ -1,6 +1,7 @@
 //! Throwaway credentials for an application that uses TLS or SASL.
 //!
-//! The proxy ends TLS, because it must read the requests. SASL passes through it to the nodes.
+//! The proxy terminates TLS, because it must read the requests. SASL passes through the proxy to
+//! the nodes.
 
 use std::{fs, path::Path, sync::Arc};
 
@@ -43,8 +44,8 @@ impl Credentials {
         ]
     }
 
-    /// Creates the user and the certificates that the protocol needs, and describes them in
-    /// `environment`. Returns the proxy's side of TLS.
+    /// Creates the user and the certificates that the protocol needs, and adds them to
+    /// `environment`. Returns the TLS configuration for the proxy's listeners.
     pub(crate) async fn install(
         &self,
         admin: &Admin,

@@ -1,7 +1,7 @@
 //! Finds the fewest faults of a failed run that still make it fail.
 //!
-//! Most bugs need no fault or one, so those candidates come first. The rest is the removal of ever
-//! smaller parts, as in delta debugging (Zeller and Hildebrandt, 2002).
+//! Most bugs need no fault or a single fault, so those candidates are tried first. After that, ever
+//! smaller chunks of the faults are removed, as in delta debugging (Zeller and Hildebrandt, 2002).
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -19,16 +19,19 @@ use crate::{
 
 /// How often the smallest scenario is run in all.
 const RUNS_OF_RESULT: usize = 3;
-/// The share of the budget after which the search stops, which leaves time for those runs.
+/// The search stops after this fraction of the time budget, which leaves time to repeat the
+/// smallest scenario.
 const SEARCH_SHARE: f64 = 0.8;
 /// The longest that the first run without faults takes.
 const FAULTLESS_MAX: Duration = Duration::from_secs(20);
-/// A round that has lost its predecessors waits this long, so that it still follows an automatic commit.
+/// If the rounds before a round were removed, it waits at least this long, so that it still comes
+/// after the first automatic commit.
 const WARM_UP: Duration = Duration::from_secs(6);
 
 /// Runs `plan` again with subsets of the faults of `failed`, and returns the failed run with the fewest.
 ///
-/// No run starts after `budget` or an interrupt. One that cannot start ends the search.
+/// No run starts after `budget` has elapsed or after an interrupt. A run that cannot start ends the
+/// search.
 pub async fn shrink(plan: &Plan, hooks: &Hooks, failed: Outcome, budget: Duration) -> Outcome {
     let began = Instant::now();
     let suspects = suspects(&failed);
@@ -51,7 +54,8 @@ pub async fn shrink(plan: &Plan, hooks: &Hooks, failed: Outcome, budget: Duratio
         outcome: failed,
     };
     let mut searched = search(&suspects, async |subset| shrinker.try_subset(subset).await).await;
-    // The remaining faults may only pass the time that the bug needs.
+    // The remaining faults may matter only because they make the run longer, so also try an equally
+    // long run without faults.
     let end_ms = shrinker
         .outcome
         .fault_windows()
@@ -78,7 +82,8 @@ pub async fn shrink(plan: &Plan, hooks: &Hooks, failed: Outcome, budget: Duratio
     shrinker.outcome
 }
 
-/// Returns the indexes of all faults: first those in the finding's story, then the others from the last.
+/// Returns the indexes of all faults, the most suspect first: the faults in the main finding's
+/// story, and then the remaining faults from last to first.
 fn suspects(failed: &Outcome) -> Vec<usize> {
     let story = failed
         .main_finding()
@@ -94,7 +99,8 @@ fn suspects(failed: &Outcome) -> Vec<usize> {
     indexes
 }
 
-/// Calls `fails` with subsets of `suspects`. The last one for which it returns `true` is the smallest.
+/// Calls `fails` with ever smaller subsets of `suspects`. The last subset for which it returns
+/// `true` is the result.
 async fn search(
     suspects: &[usize],
     mut fails: impl AsyncFnMut(&[usize]) -> Result<bool>,
@@ -110,7 +116,7 @@ async fn search(
     let mut needed = suspects.to_vec();
     let mut size = needed.len() / 2;
     while size > 0 {
-        // From the end, where the least suspect faults are.
+        // Remove chunks starting from the end, where the least suspect faults are.
         let mut end = needed.len();
         while end > 0 {
             let start = end.saturating_sub(size);
@@ -128,16 +134,17 @@ async fn search(
 struct Shrinker<'a> {
     plan: &'a Plan,
     hooks: &'a Hooks,
-    /// Those of the first run. A subset consists of indexes into the sequence of their faults.
+    /// The rounds of the first run. A subset is a list of indexes into the sequence of all their
+    /// faults.
     rounds: Vec<Round>,
-    /// The failure to reproduce. `None` for one of the cluster.
+    /// The kind of finding to reproduce. `None` if the cluster failed, and not the application.
     kind: Option<FindingKind>,
     /// The length of the run without faults.
     faultless: Duration,
     deadline: Instant,
     /// The scenarios that have been run.
     tried: BTreeSet<String>,
-    /// The smallest subset that has failed, and its run.
+    /// The smallest subset that has failed so far. `outcome` is the result of its run.
     smallest: Vec<usize>,
     outcome: Outcome,
     summary: Shrinking,
@@ -155,7 +162,8 @@ impl Shrinker<'_> {
         }
         self.smallest = subset.to_vec();
         self.summary.faults_after = subset.len();
-        // Without a reset, a run without faults may fail only on what the first run has left in a database.
+        // Without `--reset`, a run without faults may fail only because of what the first run left
+        // in a database, so keep the earlier outcome.
         if !subset.is_empty() || self.plan.reset.is_some() {
             self.outcome = Outcome {
                 seed: self.outcome.seed,

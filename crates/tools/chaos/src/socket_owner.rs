@@ -6,7 +6,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 
 /// Returns the first of the processes `candidates` that has the socket from `peer` to `local`.
 ///
-/// Blocks on `/proc`. `None` if the socket is closed, or its process belongs to another user.
+/// This function blocks while it reads `/proc`. Returns `None` if the socket is closed, or its
+/// process belongs to another user.
 pub(crate) fn socket_owner(
     peer: SocketAddr,
     local: SocketAddr,
@@ -75,7 +76,8 @@ fn query_inode(from: SocketAddr, to: SocketAddr) -> Option<u64> {
     (length == response.len() && response[4..6] == SOCK_DIAG_BY_FAMILY).then_some(inode.into())
 }
 
-/// The columns are those of proc_net(5): slot, local address, remote address, ..., inode.
+/// Finds a connection's inode in the text of `/proc/net/tcp`. The columns are those of proc_net(5):
+/// slot, local address, remote address, ..., inode.
 fn find_inode(table: &str, from: SocketAddr, to: SocketAddr) -> Option<u64> {
     let from = format!(":{:04X}", from.port());
     let to = format!(":{:04X}", to.port());

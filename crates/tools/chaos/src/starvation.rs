@@ -5,23 +5,26 @@ use std::{cell::Cell, convert::Infallible, fs, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Runnable threads per core, on average. Above the first, a JVM needs most of a minute to start.
-/// Above the second, the controllers miss their own deadlines, which adds faults that nobody planned.
+/// Thresholds for the average number of runnable threads per core. Above `BUSY_THREADS`, a JVM
+/// needs most of a minute to start. Above `STARVED_THREADS`, the controllers miss their own
+/// deadlines, which adds unplanned faults.
 const BUSY_THREADS: f64 = 12.0;
 const STARVED_THREADS: f64 = 24.0;
-/// The share of the time in which this process may wait for a core, as it does under a CPU quota.
+/// The machine counts as starved if this process waits for a core for more than this fraction of
+/// the time, as happens under a CPU quota.
 const LATE_SHARE_MAX: f64 = 0.5;
-/// Fewer samples show only the start of the processes.
+/// A run that is shorter than this many sample intervals is not judged, because its load is only
+/// that of the processes starting.
 const SAMPLES_MIN: u32 = 20;
 
-/// The state of the machine during a run, with what shows it.
+/// How loaded the machine was during a run. The texts give the measurement.
 #[derive(Debug, Default)]
 pub(crate) enum Load {
     #[default]
     Normal,
-    /// A missed time limit proves nothing.
+    /// The machine was so busy that a missed time limit is not counted as a failure.
     Busy(String),
-    /// Neither does a run without findings.
+    /// The machine was so overloaded that even a run without findings has no verdict.
     Starved(String),
 }
 
@@ -75,7 +78,8 @@ fn runnable_threads() -> Option<f64> {
     text.split([' ', '/']).nth(3)?.parse().ok()
 }
 
-/// Counts the cores of the whole machine, because in a container the threads are also the machine's.
+/// Counts the cores of the whole machine, because `/proc/loadavg` counts the threads of the whole
+/// machine even inside a container.
 fn cores() -> usize {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     text.lines()

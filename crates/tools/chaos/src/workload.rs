@@ -5,8 +5,8 @@
 //! # Invariants
 //! * An operation is recorded before it is passed to the client, and its outcome right after it
 //!   completes.
-//! * It uses and deletes only topics and groups with its own random prefix.
-//! * A longer run is slower in proportion, so the history's size is bounded.
+//! * The workload uses and deletes only topics and groups with its own random prefix.
+//! * A longer run writes proportionally more slowly, so the history's size is bounded.
 
 mod copy;
 mod group;
@@ -79,8 +79,8 @@ impl Names {
             let topic = topic.replication_factor(replicas);
             topic.config("cleanup.policy", "delete")
         };
-        // Tombstones expire during a run, but outlast the final read (rule
-        // `deleted-key-came-back`).
+        // `delete.retention.ms` is short enough for tombstones to expire during a run, but longer
+        // than the final read, as the verifier's rule `deleted-key-came-back` requires.
         let keyed = topic(&self.keyed)
             .config("cleanup.policy", "compact")
             .config("max.compaction.lag.ms", "2000")
@@ -90,7 +90,8 @@ impl Names {
 
     /// Deletes the groups and topics. The error says that topics may be left.
     pub(crate) async fn delete(&self, admin: &Admin) -> Result {
-        // A group that cannot be deleted yet expires with its topics' offsets.
+        // Errors are ignored: a group that cannot be deleted yet expires once its topics and their
+        // offsets are deleted.
         join_all([&self.group, &self.copies].map(|group| admin.delete_group(group))).await;
         let step = format!("delete the topics {}", self.topics().join(", "));
         let deleted = admin.delete_topics(&self.topics()).await.context(&step)?;
@@ -135,19 +136,19 @@ impl Load {
         }
     }
 
-    /// Returns an interval that takes `millis` at full speed.
+    /// Returns `millis`, stretched by the workload's slowdown.
     fn interval(&self, millis: u64) -> Duration {
         Duration::from_millis(millis).mul_f64(self.slowdown)
     }
 
-    /// Waits between two reads. Returns whether to go on.
+    /// Waits between two reads. Returns `false` if the readers should stop.
     async fn keeps_reading(&self, millis: u64) -> bool {
         let stopped = timeout(self.interval(millis), self.stop_reading.cancelled());
         stopped.await.is_err()
     }
 }
 
-/// The running clients. Dropping it ends them.
+/// The running clients of the built-in workload. Dropping this value aborts them.
 pub(crate) struct Workload {
     load: Arc<Load>,
     path: PathBuf,
@@ -215,7 +216,8 @@ impl Workload {
         history::verify(self.path, outcome).await
     }
 
-    /// Keeps in `step` what it is waiting for.
+    /// Stops the writers, lets the readers catch up, and stops them too. Keeps `step` set to the
+    /// current wait, for the message if the caller times out.
     async fn drain(&mut self, admin: &Admin, step: &mut &'static str) -> Result {
         let load = &self.load;
         *step = "a producer still waited for acknowledgements";
@@ -224,7 +226,7 @@ impl Workload {
         *step = "a group had not committed all records";
         tokio::select! {
             () = offsets::wait_for_groups(&load.names, admin) => {}
-            // A reader ends this early only with an error.
+            // A reader that ends before `stop_reading` is cancelled has failed.
             Some(ended) = self.readers.join_next() => ended.context("run the workload")??,
         }
         *step = "a consumer had not stopped";

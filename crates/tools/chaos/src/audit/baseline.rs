@@ -14,7 +14,8 @@ use crate::{
 
 pub(crate) const CLAIM: &str = "the outputs are those of a run without faults, in any order";
 
-/// Lists all records of these topics, on a cluster that the run has started.
+/// Reads all records of these topics. The run has started the cluster itself, so every record comes
+/// from the application.
 pub(crate) async fn read_outputs(source: &mut Source<'_>, topics: Vec<String>) -> Result<Tally> {
     let mut reader = Reader::new(topics, Identity::Whole);
     reader.check_is_stable(source.admin).await?;
@@ -22,7 +23,9 @@ pub(crate) async fn read_outputs(source: &mut Source<'_>, topics: Vec<String>) -
     Ok(reader.tally)
 }
 
-/// Judges `outputs` by those of a run without faults. If they differ, `second_baseline` gives those of another.
+/// Compares `outputs` with `baseline`, the outputs of a run without faults. If they differ, awaits
+/// `second_baseline`, another run without faults, to rule out that the application is simply not
+/// deterministic.
 pub(crate) async fn compare(
     baseline: &Tally,
     outputs: &Tally,

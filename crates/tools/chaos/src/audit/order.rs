@@ -10,13 +10,15 @@
 //! | 1 2 3 4 2 | in order, but the last value is stale |
 //!
 //! # Invariant
-//! Further outputs in the same partitions never undo an entry of [`Order::overtaken`].
+//! An entry of [`Order::overtaken`] is final: no further output in the same partitions can make it
+//! disappear.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::tally::{Record, Tally};
 
-/// Two inputs with the same key, of which the older has an output behind that of the newer.
+/// Two inputs with the same key, where an output of the older input was written after an output of
+/// the newer input.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Inversion<'a> {
     pub older: &'a Record,
@@ -30,9 +32,10 @@ pub(super) struct Order<'a> {
     /// The number of keys whose outputs are in several partitions of a topic, and so have no order.
     pub scattered_keys: u64,
     pub overtaken: Vec<Inversion<'a>>,
-    /// Inversions at the end of the outputs, which a replay that is under way may still excuse.
+    /// Inversions at the end of a key's outputs. They are not final, because the application may be
+    /// in the middle of replaying the newer inputs.
     pub unresolved: Vec<Inversion<'a>>,
-    /// For each key whose last output is not that of its newest input.
+    /// One inversion for each key whose last output does not come from its newest input.
     pub stale: Vec<Inversion<'a>>,
 }
 
@@ -79,12 +82,15 @@ pub(super) fn check<'a>(inputs: &'a Tally, outputs: &'a Tally) -> Order<'a> {
 }
 
 impl<'a> Order<'a> {
-    /// `inputs` has the input of each of the key's outputs, and begins with `first`.
+    /// Checks the order of one key. `inputs` yields the input record of each of the key's outputs,
+    /// in output order, and begins with `first`.
     fn add_key(&mut self, first: &'a Record, inputs: impl Iterator<Item = &'a Record>) {
         let mut seen = BTreeSet::new();
         let mut newest = first;
         let mut last = first;
-        // The inputs that first appeared behind `newest`, and the next offset of a replay that would excuse them.
+        // `late` has the inputs whose first output came after the output of `newest`. They are in
+        // order after all if the newer inputs are replayed; `awaited` is the next offset of that
+        // replay.
         let mut late = Vec::new();
         let mut awaited = None;
         for input in inputs {
@@ -126,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replay_is_in_order_and_a_late_record_is_not() {
+    fn replayed_outputs_count_as_in_order_but_a_late_first_output_does_not() {
         let inputs = Tally::of_letters("abcd");
         for (outputs, overtaken, unresolved, stale) in [
             ("abcd", 0, 0, 0),

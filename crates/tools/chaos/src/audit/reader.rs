@@ -1,4 +1,5 @@
-//! Reads topics as a `read_committed` consumer does, past the proxy.
+//! Reads topics as a `read_committed` consumer does, directly from the brokers and not through the
+//! proxy.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -69,21 +70,22 @@ pub(crate) async fn ends(admin: &Admin, topics: &[&str]) -> Result<Offsets> {
     .await
 }
 
-/// What a reader needs of the run.
+/// The clients with which an audit reads and decodes records.
 pub(crate) struct Source<'a> {
     pub direct: &'a ClientConfig,
     pub admin: &'a Admin,
     pub schemas: Option<Box<dyn Schemas>>,
 }
 
-/// Lists the records that some topics have got since the run began.
+/// Collects the records that were written to some topics since the run began.
 pub(super) struct Reader {
     pub topics: Vec<String>,
     pub identity: Identity,
-    /// Where the next read begins, if not at 0.
+    /// The next offset to read in each partition. A partition without an entry is read from offset
+    /// 0.
     pub positions: Offsets,
     pub tally: Tally,
-    /// The number of records that lack the identity.
+    /// The number of records that lack the key, header or JSON field by which records are matched.
     pub unidentified: usize,
 }
 
@@ -106,7 +108,8 @@ impl Reader {
         self.tally.records().len() + self.unidentified
     }
 
-    /// Reads up to the present ends. After an error, the next call goes on behind the last record.
+    /// Reads up to the current last stable offsets. After an error, the next call resumes after the
+    /// last record that was read.
     pub(super) async fn catch_up(&mut self, source: &mut Source<'_>) -> Result {
         let position =
             |partition: &TopicPartition| self.positions.get(partition).copied().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! The rules of `--expect`, and how they recognize a record.
+//! The rules of `--expect`, and how a rule matches an output record with its input record.
 
 use std::{fmt, str::FromStr};
 
@@ -8,7 +8,8 @@ use serde_json::Value;
 
 const SYNTAX: &str = "expected IN:OUT:at-least-once or IN:OUT:exactly-once, optionally followed by :value, :key, :header=NAME or :json=FIELD";
 
-/// Says that each record of one topic gives one in others: `IN:OUT[+OUT]:GUARANTEE[:ID[,ID]]`.
+/// A rule that each record of an input topic leads to a record in one of the output topics. Its
+/// syntax is `IN:OUT[+OUT]:GUARANTEE[:ID[,ID]]`.
 #[derive(Clone, Debug)]
 pub struct Expectation {
     pub(crate) input: String,
@@ -39,7 +40,8 @@ pub(super) enum Identity {
 }
 
 impl Identity {
-    /// Returns `None` if the record lacks that part. A JSON string gives its content, so that it can equal a key.
+    /// Returns the bytes that identify `record`, or `None` if it lacks that part. A JSON string is
+    /// returned without its quotes, so that it can equal a record key.
     pub(super) fn of(&self, record: &ConsumerRecord) -> Option<Bytes> {
         match self {
             Identity::Value => record.value.clone(),
@@ -133,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_finds_the_same_id_in_different_parts() {
+    fn a_rule_can_take_the_id_from_different_parts_of_input_and_output() {
         let record = ConsumerRecord {
             partition: TopicPartition::new("a", 0),
             offset: 0,

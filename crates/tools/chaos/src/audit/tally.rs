@@ -11,13 +11,13 @@ use crate::{
     history::Place,
 };
 
-/// About 200 MiB.
+/// Limits the memory of one tally to about 200 MiB.
 const RECORDS_MAX: usize = 1_000_000;
 const SHOWN_BYTES_MAX: usize = 80;
 
 #[derive(Default)]
 pub(crate) struct Tally {
-    /// Those of one partition are in order of offset.
+    /// The records of each partition are in offset order.
     records: Vec<Record>,
     occurrences: HashMap<u64, Occurrences>,
 }
@@ -31,26 +31,27 @@ struct Occurrences {
 
 #[derive(Clone, Debug)]
 pub(super) struct Record {
-    /// The hash of its identity.
+    /// The hash of the record's identity: the part by which inputs and outputs are matched.
     pub id: u64,
-    /// The hash of its key.
+    /// The hash of the record's key.
     pub key: Option<u64>,
-    /// The start of its identity, for a report.
+    /// The first bytes of the record's identity, to show in a report.
     pub name: String,
     pub place: Place,
     /// In Unix milliseconds.
     pub timestamp: i64,
 }
 
-/// Each list has the oldest record first.
+/// The differences between the expected records and the records that were found. Each list has the
+/// oldest record first.
 #[derive(Debug, Default)]
 pub(super) struct Difference<'a> {
     pub matched: usize,
-    /// Expected records.
+    /// Expected records that were not found.
     pub missing: Vec<&'a Record>,
-    /// Expected records, once for each surplus copy.
+    /// Expected records that were found too often, listed once for each extra copy.
     pub repeated: Vec<&'a Record>,
-    /// Records that were found.
+    /// Records that were found but not expected.
     pub unexpected: Vec<&'a Record>,
 }
 
@@ -81,7 +82,7 @@ impl fmt::Display for Record {
 
 impl Tally {
     /// # Errors
-    /// There are too many records.
+    /// The tally already has `RECORDS_MAX` records.
     pub(super) fn add(&mut self, record: Record) -> Result {
         let first = self.records.len();
         if first >= RECORDS_MAX {
@@ -115,7 +116,7 @@ impl Tally {
         self.occurrences.get(&id).map_or(0, |found| found.count)
     }
 
-    /// Returns how many records have the identity of an earlier one.
+    /// Returns how many records have the same identity as an earlier record.
     pub(super) fn ambiguous(&self) -> usize {
         self.records.len() - self.occurrences.len()
     }
@@ -136,7 +137,8 @@ impl Tally {
         difference
     }
 
-    /// Returns the records that `found` lacks although it has a later one of their partition.
+    /// Returns the records that are missing from `found` although a later record of the same
+    /// partition is in `found`.
     pub(super) fn passed_over(&self, found: &Tally) -> Vec<&Record> {
         let mut newest = BTreeMap::new();
         for record in self
@@ -151,7 +153,7 @@ impl Tally {
         missing
     }
 
-    /// Returns the records that are left when each record of `other` cancels one with its identity.
+    /// Returns the multiset difference `self - other`, by identity, with the oldest record first.
     fn surplus(&self, other: &Tally) -> Vec<&Record> {
         let mut counts = HashMap::new();
         let mut surplus = Vec::from_iter(self.records.iter().filter(|record| {
@@ -163,7 +165,8 @@ impl Tally {
         surplus
     }
 
-    /// Returns one record per letter, all with one key. A capital is in another partition.
+    /// Builds a tally with one record per letter, all with the same key. Lowercase letters go to
+    /// partition 0, and uppercase letters to partition 1.
     #[cfg(test)]
     pub(super) fn of_letters(letters: &str) -> Tally {
         let mut tally = Tally::default();
@@ -205,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_identities_are_counted() {
+    fn records_with_the_same_identity_are_compared_by_their_count() {
         let expected = Tally::of_letters("abbcd");
         let found = Tally::of_letters("aabdx");
         let difference = expected.compare(&found);
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_record_of_the_same_partition_passes_one_over() {
+    fn a_missing_record_is_passed_over_only_if_a_later_one_of_its_partition_was_found() {
         let inputs = Tally::of_letters("aXbcd");
         assert_eq!(names(&inputs.passed_over(&Tally::of_letters("ac"))), "b");
     }

@@ -1,12 +1,15 @@
 //! The Ottla nodes of a running compose project, controlled through the `docker` command.
 //!
-//! A run creates one network per node, and cuts the node off by moving it there: Docker then still
-//! publishes its ports on the host. Delays would need `tc` in the image, so there are none.
+//! A run creates one Docker network per node, and partitions a node by moving it to that network.
+//! Docker then still publishes the node's ports on the host. Delays between nodes are not
+//! supported, because they would need `tc` in the image.
 //!
 //! # Invariants
-//! * Only containers that run `ottla server` are touched, and those of the service under test.
-//! * A node's network exists for as long as the node may have a fault, and its label holds the networks
-//!   that the node belongs to. So the next run can undo the faults of one that was killed.
+//! * Only containers that run `ottla server`, and the containers of the service under test, are
+//!   touched.
+//! * A node's own network exists for as long as the node may have a fault, and a label of that
+//!   network lists the node's original networks. So if a run is killed, the next run can undo its
+//!   faults.
 
 mod discovery;
 mod docker;
@@ -37,7 +40,8 @@ use crate::error::{ChaosError, Context, Result};
 const NETWORK_PREFIX: &str = "ottla-chaos-";
 const PROJECT_LABEL: &str = "ottla.chaos.project";
 const NETWORKS_LABEL: &str = "ottla.chaos.networks";
-/// Longer than `ottla.shutdown.timeout.ms`. Docker's default is 10 s.
+/// The seconds that `docker stop` waits before it kills a node. Longer than
+/// `ottla.shutdown.timeout.ms`; Docker's default is only 10 s.
 const STOP_LIMIT_S: &str = "60";
 
 pub(crate) struct Compose {
@@ -45,25 +49,28 @@ pub(crate) struct Compose {
     project: String,
     nodes: Vec<Node>,
     members: Vec<Member>,
-    /// The engine's time when the run began, in the format of `docker logs --since`.
+    /// The Docker engine's time when the run began, in the format of `docker logs --since`.
     since: String,
     was_repaired: bool,
-    /// Keeps a second run away from the project. The kernel releases it if this process dies.
+    /// A socket that serves as a lock, so that only one run tests the project at a time. The kernel
+    /// releases it if this process dies.
     _claim: UnixDatagram,
 }
 
 struct Member {
-    /// As it was before the first fault.
+    /// The container as `docker inspect` showed it before the first fault.
     container: Container,
     configured: Configured,
     wipe_obstacle: Option<String>,
-    /// The restart count after the last start by this run. A higher one means that the node crashed.
+    /// Docker's restart count after this run last started the node. A higher count means that the
+    /// node has crashed.
     restarts: AtomicU64,
 }
 
 impl Compose {
-    /// Finds the nodes of the project that was started from `file`, and first undoes the faults that a
-    /// killed run has left in it, which it reports to `progress`. `project` chooses among several such projects.
+    /// Finds the nodes of the compose project that was started from `file`. `project` chooses among
+    /// several such projects. If a killed run has left faults in the project, first undoes them and
+    /// reports that to `progress`.
     pub(crate) async fn attach(
         file: &Path,
         project: Option<&str>,
@@ -118,7 +125,8 @@ impl Compose {
         ComposeService::find(&self.project, name, addresses.collect()).await
     }
 
-    /// Otherwise the faults would hit one cluster, and the health checks another on this host.
+    /// Fails if Docker runs on another host while the nodes advertise localhost. The faults would
+    /// then hit the remote cluster, and the health checks some other cluster on this host.
     async fn check_engine_is_local(&self) -> Result {
         let query = ["context", "inspect", "--format={{.Endpoints.docker.Host}}"];
         let engine = self.docker.run(&query).await?;
@@ -238,7 +246,8 @@ fn own_network(container: &Container) -> String {
 async fn move_to(docker: &Docker, container: &Container, wanted: &Networks) -> Result {
     let id = container.id();
     let current = container.networks();
-    // Leaving a network removes the container's own name from its /etc/hosts, so that comes first.
+    // Disconnect before connecting, because leaving a network removes the container's own name from
+    // its /etc/hosts.
     for name in current
         .0
         .keys()
@@ -258,8 +267,9 @@ async fn move_to(docker: &Docker, container: &Container, wanted: &Networks) -> R
     Ok(())
 }
 
-/// Reconnects, thaws and starts each node that has a network of a run, and removes that network.
-/// Returns whether there was any. One node's failure does not keep the others down.
+/// Reconnects, unpauses and starts each node for which a run has created a network, and removes
+/// that network. Returns whether there was such a network. If one node fails, the other nodes are
+/// still restored.
 async fn undo_faults(docker: &Docker, project: &str) -> Result<bool> {
     let filter = format!("--filter=label={PROJECT_LABEL}={project}");
     let list = ["network", "ls", &filter, "--format={{.Name}}"];
@@ -348,7 +358,8 @@ impl Cluster for Compose {
     }
 
     async fn halt(&self, nodes: &[BrokerId], how: Halt) -> Result {
-        // Both commands also suspend the restart policy until the next `docker start`.
+        // `docker kill` and `docker stop` also suspend the restart policy until the next `docker
+        // start`.
         let command: &[&str] = match how {
             Halt::Kill => &["kill"],
             Halt::Stop => &["stop", "-t", STOP_LIMIT_S],
@@ -403,7 +414,8 @@ impl Cluster for Compose {
             if let Some(obstacle) = self.cut_obstacle() {
                 return Err(ChaosError(format!("cut off node {node}: {obstacle}")));
             }
-            // A combined node reaches its own controller by one of these names.
+            // Keep the node's host names in its own network: a node with both roles reaches its own
+            // controller by one of them.
             let options = wanted.0.into_values().flatten();
             let mut aliases: Vec<_> = options
                 .filter(|option| option.starts_with("--alias="))

@@ -11,13 +11,15 @@ use ottla_config::{ServerConfig, Sources};
 use super::relay::Forward;
 use crate::error::{ChaosError, Context, Result};
 
-/// Below the ephemeral ports, which the kernel may give away while a node is down.
+/// The range of a run's first port. It is below the ephemeral ports, which the kernel could give to
+/// another socket while a node is down.
 const FIRST_PORTS: Range<u16> = 20_000..28_000;
 const PORTS_PER_NODE: u16 = 8;
 pub(super) const NODES_MAX: u16 = 9;
 const ATTEMPTS: usize = 20;
 
-/// With another value for one of these, nodes would collide, or escape the faults or the run's directory.
+/// The configs that the user cannot override: the nodes would collide, bypass the injected faults,
+/// or write outside the run's directory.
 const FIXED_KEYS: [&str; 15] = [
     "advertised.listeners",
     "broker.id",
@@ -36,12 +38,12 @@ const FIXED_KEYS: [&str; 15] = [
     "process.roles",
 ];
 
-/// What a run asks of its nodes.
+/// The configuration that a run wants for the nodes that it starts.
 pub(crate) struct Setup {
     pub(crate) overrides: Vec<(String, String)>,
-    /// The number of log directories of each.
+    /// The number of log directories of each node.
     pub(crate) log_dirs: u8,
-    /// Whether they have a further client listener, `SASL`.
+    /// Whether the nodes have a second client listener, named `SASL`.
     pub(crate) has_sasl: bool,
     pub(crate) has_registry: bool,
 }
@@ -50,7 +52,8 @@ pub(crate) struct Setup {
 pub(super) struct Layout {
     count: u16,
     first: SocketAddr,
-    /// Bound to `first` for as long as the run lasts.
+    /// Reserves the block of ports against other runs, by staying bound to `first` for as long as
+    /// the run lasts.
     _claim: TcpListener,
 }
 
@@ -77,7 +80,8 @@ impl Layout {
         let host = Ipv4Addr::new(127, part(), part(), part());
         let first = SocketAddr::from((host, rand::random_range(FIRST_PORTS)));
         let claim = TcpListener::bind(first)?;
-        // Another program may listen on one of the ports on every address.
+        // Try every port, because another program may listen on one of them on the wildcard
+        // address.
         for offset in 1..=count * PORTS_PER_NODE {
             TcpListener::bind((host, first.port() + offset))?;
         }
@@ -88,7 +92,7 @@ impl Layout {
         })
     }
 
-    /// Node ids start at 1.
+    /// Returns the addresses of the node `id`. Node ids start at 1.
     pub(super) fn addresses(&self, id: u16) -> Addresses {
         let at =
             |kind| SocketAddr::new(self.first.ip(), self.first.port() + kind * self.count + id);
@@ -160,7 +164,8 @@ impl Layout {
     }
 }
 
-/// A node only warns of a key that it ignores. A run would pass without the setting that it is to test.
+/// Fails if a node would ignore one of the settings. A node only logs a warning then, and the run
+/// would pass without testing that setting.
 fn check(settings: &[String]) -> Result {
     let sources = Sources {
         overrides: settings.to_vec(),

@@ -1,9 +1,10 @@
 //! A cluster of `ottla server` child processes on loopback.
 //!
-//! Node N keeps its data in `node-N/data-K` and its log in `node-N.log`. `OTTLA_CHAOS_NODE` makes it die
-//! with this process and track its unsynced writes (`server/src/chaos_node.rs`). A power loss is
-//! then a SIGKILL and a new boot number, on which the next start undoes those writes. The file
-//! `node-N/fault` requests a fault of one log directory (`server/src/chaos_node/faults.rs`).
+//! Node N keeps its data in `node-N/data-K` and its log in `node-N.log`. The environment variable
+//! `OTTLA_CHAOS_NODE` makes a node die with this process and track its unsynced writes
+//! (`server/src/chaos_node.rs`). A power loss is a SIGKILL plus an incremented boot number; a node
+//! that starts with a new boot number discards its unsynced writes. The file `node-N/fault`
+//! requests a fault of one log directory (`server/src/chaos_node/faults.rs`).
 
 use std::{
     fs,
@@ -37,11 +38,14 @@ use crate::{
     fault::{Block, Fault, IO_ERROR},
 };
 
-/// Well above `ottla.shutdown.timeout.ms`, after which a node exits by itself.
+/// How long a node may take to exit. Well above `ottla.shutdown.timeout.ms`, after which a node
+/// exits by itself.
 const EXIT_LIMIT: Duration = Duration::from_secs(120);
-/// Three new nodes preallocate about 110 MiB, with one log directory each.
+/// The free disk space that a run needs per log directory of a node. Three new nodes with one log
+/// directory each preallocate about 110 MiB.
 const FREE_MIB_MIN: u64 = 256;
-/// All that a node gets of the user's environment, where `KAFKA_*` would be configuration.
+/// The only environment variables that a node inherits. A node would read the user's `KAFKA_*`
+/// variables as configuration.
 const INHERITED_VARIABLES: [&str; 3] = ["LD_LIBRARY_PATH", "RUST_BACKTRACE", "TMPDIR"];
 
 pub(crate) struct Processes {
@@ -50,7 +54,8 @@ pub(crate) struct Processes {
     nodes: Vec<Node>,
     children: Vec<Child>,
     relay: Arc<Relay>,
-    /// Each task owns a process until it exits, and kills it if it is dropped.
+    /// One task per running node. A task waits for its process to exit, and dropping the task kills
+    /// the process.
     supervisors: Mutex<JoinSet<()>>,
 }
 
@@ -69,15 +74,16 @@ struct Status {
     exit: String,
     /// The number of power losses so far.
     boot: u32,
-    /// Where in the log file the latest process began.
+    /// The byte position in the log file at which the output of the latest process begins.
     log_start: u64,
 }
 
 impl Processes {
-    /// Starts `count` combined nodes with ids from 1, and does not wait until they are ready.
+    /// Starts `count` nodes that are both broker and controller, with ids from 1. Does not wait
+    /// until they are ready.
     ///
-    /// The kernel kills a node when the thread that started it ends, so this and
-    /// [`Cluster::start`] must not run on the blocking pool.
+    /// The kernel kills a node when the thread that started it ends, so this function and
+    /// [`Cluster::start`] must not run on the blocking pool, whose threads exit when idle.
     pub(crate) async fn start(
         binary: &Path,
         directory: &Path,
@@ -179,7 +185,8 @@ impl Child {
         self.directory.with_extension("log")
     }
 
-    /// Returns the process, and the size of the log before it.
+    /// Starts the node's process. Returns it together with the size that the log file had before
+    /// the start.
     fn spawn(&self, binary: &Path) -> io::Result<(tokio::process::Child, u64)> {
         let mut options = fs::File::options();
         let log = options.create(true).append(true).open(self.log_path())?;
@@ -190,7 +197,8 @@ impl Child {
         let mut secrets = Vec::new();
         for setting in &self.settings {
             match setting.split_once('=') {
-                // Every user of the machine can read a process's arguments.
+                // Pass secrets in the environment, because every user of the machine can read a
+                // process's arguments.
                 Some((key, value)) if dynamic_key(key).is_some_and(|key| key.is_sensitive()) => {
                     let name = key.replace('_', "__").replace('-', "___").replace('.', "_");
                     secrets.push((format!("KAFKA_{}", name.to_ascii_uppercase()), value));
@@ -207,7 +215,7 @@ impl Child {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // The terminal sends Ctrl-C to its foreground process group only.
+            // A node gets its own process group, so that Ctrl-C in the terminal does not reach it.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
@@ -227,7 +235,7 @@ impl Child {
     }
 }
 
-/// Nodes on a full disk would never become healthy, or would fail the run.
+/// Fails if the disk is too full. The nodes would never become healthy, or would make the run fail.
 fn check_space(directory: &Path, needed_mib: u64) -> Result {
     let shown = directory.display();
     let space = rustix::fs::statvfs(directory).context(format_args!("examine {shown}"))?;
@@ -326,7 +334,8 @@ impl Cluster for Processes {
         while supervisors.try_join_next().is_some() {}
         supervisors.spawn(async move {
             let exit = process.wait().await;
-            // Closing ports cannot fail.
+            // The result can be ignored: after an exit the relay only closes ports, which cannot
+            // fail.
             let _ = relay.set_process(index, None).await;
             status.send_modify(|status| {
                 status.pid = None;
@@ -381,7 +390,8 @@ impl Cluster for Processes {
 
     async fn end_offered(&self, name: &str, nodes: &[BrokerId]) -> Result<Option<String>> {
         let (_, child) = self.child(nodes[0])?;
-        // Fails if a log directory has claimed the request.
+        // The request file no longer exists if one of the node's log directories has taken the
+        // fault.
         let _ = tokio::fs::remove_file(child.directory.join("fault")).await;
         let mut evidence = None;
         for (number, log_dir) in (1_u32..).zip(&child.log_dirs) {

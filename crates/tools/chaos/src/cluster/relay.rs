@@ -1,10 +1,11 @@
-//! The network between node processes: each node advertises ports of this process to its peers.
+//! A TCP relay that carries all traffic between node processes, so that a run can block or delay
+//! it. Each node advertises the relay's ports to its peers instead of its own.
 //!
 //! # Invariants
-//! * A connection between two nodes crosses the links of both, whichever of them opened it: it leaves
-//!   through one [`Gate`] and enters through another.
-//! * The ports of a dead node refuse connections, which fast failover depends on (ADR 4). They stay
-//!   silent instead if it is cut off or has no power.
+//! * A connection between two nodes is subject to the network faults of both nodes, whichever
+//!   opened it: it leaves one node through a [`Gate`] and enters the other node through a [`Gate`].
+//! * The ports of a dead node refuse connections, which fast failover depends on (ADR 4). If the
+//!   node is partitioned or has lost power, its ports do not respond at all.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -24,7 +25,8 @@ use crate::{
     socket_owner::socket_owner,
 };
 
-/// A read of the kernel's socket table can skip a row while other rows change.
+/// How often to look up the process of a connection. A read of the kernel's socket table can skip a
+/// row while other rows change.
 const OWNER_LOOKUPS: usize = 3;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -45,18 +47,20 @@ pub(super) enum Gate {
 
 const GATES: [Gate; 3] = [Gate::Outbound, Gate::Replication, Gate::Controller];
 
-/// Nodes are addressed by their index in the list that `new` got.
+/// Forwards the connections between nodes. Its methods name a node by its index in the list that
+/// was passed to `new`.
 pub(super) struct Relay {
     hosts: Vec<Host>,
     connections: TaskTracker,
-    /// Held during a search for a connection's process. Under load, peers reconnect faster than
-    /// parallel searches end.
+    /// Serializes the lookups of a connection's process. Without this lock, peers under load
+    /// reconnect faster than the parallel lookups finish.
     search: tokio::sync::Mutex<()>,
 }
 
 struct Host {
     forwards: [(Gate, Forward); 2],
-    /// What the connections through each gate see: [`Status::link_at`].
+    /// The state of the network for the connections through each gate, as [`Status::link_at`]
+    /// computes it.
     links: [watch::Sender<Link>; GATES.len()],
     status: Mutex<Status>,
     listeners: tokio::sync::Mutex<JoinSet<()>>,
@@ -68,7 +72,7 @@ struct Status {
     link: Link,
     block: Option<Block>,
     is_powered_off: bool,
-    /// Ends the connections from and to this host.
+    /// Cancelling this token closes all connections from and to the node.
     reset: CancellationToken,
 }
 
@@ -148,7 +152,8 @@ impl Relay {
         self.apply(node).await
     }
 
-    /// Silences a node until its next start, which resets its connections as a reboot does.
+    /// Stops all traffic of a node until its next start. That start resets the node's connections,
+    /// as a reboot does.
     pub(super) fn power_off(&self, node: usize) {
         let mut status = self.hosts[node].status.lock();
         status.is_powered_off = true;
@@ -164,7 +169,8 @@ impl Relay {
         self.connections.wait().await;
     }
 
-    /// Makes a node's link and ports agree with its status.
+    /// Publishes a node's status to its connections, and opens or closes its relay ports
+    /// accordingly.
     async fn apply(self: &Arc<Self>, node: usize) -> Result {
         let host = &self.hosts[node];
         let mut listeners = host.listeners.lock().await;
@@ -212,11 +218,12 @@ impl Relay {
         gate: Gate,
         bound: SocketAddr,
     ) {
-        // A liveness probe sends nothing, and is not worth a search for its owner.
+        // A liveness probe connects and sends nothing. Skip the expensive lookup of its process.
         if !matches!(inbound.peek(&mut [0]).await, Ok(1)) {
             return;
         }
-        // Only nodes know these ports, so the owner of a connection that has none has just died.
+        // Only nodes know the relay's ports. If no node owns the connection, the node that opened
+        // it has just died.
         let Some(source) = self.source_of(&inbound).await else {
             return;
         };
@@ -259,7 +266,8 @@ async fn forward(mut inbound: TcpStream, bound: SocketAddr, mut route: Route) {
     let _ = (inbound.set_nodelay(true), outbound.set_nodelay(true));
     let (mut requests, mut to_source) = inbound.split();
     let (mut responses, mut to_target) = outbound.split();
-    // Each direction ends by itself, so that a failed write drops nothing that is on its way back.
+    // Let each direction end independently, so that a failed write of a request does not drop
+    // responses that are still in flight.
     let _ = tokio::join!(
         route.clone().pass(&mut requests, &mut to_target),
         route.pass(&mut responses, &mut to_source),

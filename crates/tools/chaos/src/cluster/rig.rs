@@ -1,6 +1,7 @@
-//! A cluster that another program runs, and the faults that this program adds.
+//! A test rig: a cluster that another program runs, with additional faults that the other program
+//! implements.
 //!
-//! The project's own tests use it for faults that need root (docs/internals/chaos.md). It is not a
+//! Ottla's own tests use a rig for faults that need root (docs/internals/chaos.md). It is not a
 //! stable interface. A call is one connection to a Unix socket, with one line of JSON each way:
 //! `["halt", [1, 2], "kill"]` gets `{"Ok": null}` or `{"Err": "reason"}`.
 
@@ -21,7 +22,7 @@ use crate::{
     fault::{Action, Fault, Halt, KINDS, Kind, Loss, Resource, Scope},
 };
 
-/// Brokers behind a socket.
+/// A cluster that another program runs, and that is controlled through that program's Unix socket.
 #[derive(Clone)]
 pub struct Rig {
     socket: PathBuf,
@@ -52,7 +53,8 @@ struct Offer {
 }
 
 impl Rig {
-    /// Reads the JSON file that describes a rig. Its kinds of faults stay allocated.
+    /// Reads the JSON file that describes a rig. The fault kinds in it are leaked, to give them a
+    /// static lifetime.
     ///
     /// # Errors
     /// The file cannot be read, or is not a valid description of a rig.
@@ -72,7 +74,8 @@ impl Rig {
             latency: None,
             action: Action::Offered,
         });
-        // A rig has a real network and real disks, and brings its own faults for them.
+        // Leave out the built-in network and disk faults: a rig has a real network and real disks,
+        // and implements those faults itself.
         let is_shared = |kind: &&Kind| !kind.affects_network() && kind.action != Action::Offered;
         let built_in = KINDS.iter().filter(is_shared);
         let nodes = described.nodes.into_iter().map(|(id, address)| Node {

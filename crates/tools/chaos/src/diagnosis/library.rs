@@ -2,7 +2,8 @@
 
 use crate::history::Peer;
 
-/// A setting with its recommended value, or only its name if that depends on the application.
+/// How one client library spells the settings that findings recommend. Each text has the
+/// recommended value, or only the name if the value depends on the application.
 #[derive(PartialEq, Eq)]
 pub(super) struct Settings {
     pub acks_all: &'static str,
@@ -75,7 +76,8 @@ const KAFKAJS: Settings = Settings {
     reset_earliest: "fromBeginning: true in subscribe()",
 };
 
-/// Parts of the name that a library reports (KIP-511), or else of its default `client.id`.
+/// Recognizes a library by a substring of the software name that it reports (KIP-511), or else of
+/// its default `client.id`.
 const LIBRARIES: [(&str, &Settings); 8] = [
     ("apache-kafka-java", &JAVA),
     ("rdkafka", &LIBRDKAFKA),
@@ -96,8 +98,8 @@ pub(crate) fn leaves_aborts_to_application(peer: &Peer) -> bool {
         && settings(peer).is_some_and(|settings| [JAVA, LIBRDKAFKA].contains(settings))
 }
 
-/// Returns whether the client is a transactional producer of librdkafka, whose 2.16 can hang in a way
-/// that no application can handle (librdkafka#5511).
+/// Returns whether the client is a transactional producer of librdkafka. Version 2.16 of that
+/// library can hang in a way that no application can handle (librdkafka#5511).
 pub(crate) fn can_hang(peer: &Peer) -> bool {
     !peer.transactional_ids.is_empty() && settings(peer) == Some(&LIBRDKAFKA)
 }

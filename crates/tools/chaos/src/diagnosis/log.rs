@@ -5,22 +5,25 @@ use std::{collections::BTreeMap, ops::Range};
 use crate::history::{BatchId, record_ids};
 use ottla_records::{BatchError, BatchHeader, ControlType, control_type};
 
-/// The batches from the first offset of interest up to the high watermark.
+/// The batches of a partition, from the first offset that the diagnosis needs up to the high
+/// watermark.
 #[derive(Default)]
 pub(crate) struct Log {
     /// The log start offset and the high watermark.
     pub offsets: Range<i64>,
     pub batches: Vec<Stored>,
     pub durability: Durability,
-    /// Otherwise a gap between two batches is a loss.
+    /// Whether the topic is compacted. If it is not, a gap in the offsets between two batches means
+    /// lost records.
     pub is_compacted: bool,
     /// The batches of each open transaction as indexes into `batches`, by producer id.
     pub open: BTreeMap<i64, Vec<usize>>,
-    /// What the coordinators say of those transactions, by producer id.
+    /// The state of each open transaction according to its coordinator, by producer id.
     pub transactions: BTreeMap<i64, OpenTransaction>,
     /// The offset after the last batch, or where the read began.
     pub next: i64,
-    /// The end of the last batch or gap that shows the work of compaction.
+    /// The end offset of the last batch or offset gap from which compaction has visibly removed
+    /// records.
     pub compacted_until: i64,
 }
 
@@ -41,13 +44,14 @@ pub(crate) enum State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OpenTransaction {
-    /// The coordinator will abort it after its timeout.
+    /// The coordinator knows the transaction, and will abort it after its timeout.
     Ongoing { timeout_ms: i32 },
-    /// No coordinator will end it (KIP-664).
+    /// No coordinator knows the transaction, so it will never end (KIP-664).
     Hanging,
 }
 
-/// The topic's setting that allows the loss of a record that was acknowledged with acks=all.
+/// Which of a topic's settings, if any, allows the loss of a record that was acknowledged with
+/// acks=all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Durability {
     #[default]
@@ -59,7 +63,8 @@ pub(crate) enum Durability {
 }
 
 impl Log {
-    /// Appends the next batch. Its records are only decoded if it `needs_id` and is not idempotent.
+    /// Appends the next batch. If `needs_id` is set and the batch has no producer id, its records
+    /// are decoded to compute its [`BatchId`].
     pub(crate) fn push(
         &mut self,
         header: &BatchHeader,
@@ -72,7 +77,8 @@ impl Log {
             None => BatchId::Plain(0),
         };
         let state = if header.attributes.is_control() {
-            // Compaction empties a marker only after it has removed the aborted records.
+            // An empty marker counts as a commit. That is safe, because compaction empties an abort
+            // marker only after it has removed the aborted records.
             let outcome = match control_type(batch)? {
                 Some(ControlType::Abort) => State::Aborted,
                 _ => State::Committed,
@@ -120,7 +126,7 @@ impl Log {
 }
 
 impl Stored {
-    /// Returns how many offsets compaction has emptied.
+    /// Returns how many records compaction has removed from the batch.
     fn removed(&self) -> u64 {
         self.offsets
             .end
@@ -128,7 +134,7 @@ impl Stored {
             .saturating_sub(self.count)
     }
 
-    /// Returns how many of its records are certainly in `offsets`.
+    /// Returns how many of the batch's records are certainly in `offsets`.
     pub(crate) fn count_in(&self, offsets: &Range<i64>) -> u64 {
         let shared = self.offsets.end.min(offsets.end) - self.offsets.start.max(offsets.start);
         u64::try_from(shared)

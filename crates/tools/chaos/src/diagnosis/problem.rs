@@ -1,4 +1,5 @@
-//! What can go wrong for a client, in the words of the report.
+//! The problems that the diagnosis can find in a client, with the description and advice that the
+//! report shows for each.
 
 use super::{library::Settings, log::Durability};
 use crate::{
@@ -43,7 +44,8 @@ pub(super) enum Skip {
 /// The occurrences of one problem.
 pub(super) struct Tally {
     pub count: u64,
-    /// The time and description of the first, such as "orders-0 at offset 17".
+    /// When the problem first occurred. `example` describes that occurrence, such as "orders-0 at
+    /// offset 17".
     pub at_ms: RunMs,
     pub example: String,
 }

@@ -1,4 +1,5 @@
-//! Reads from the history so far who has yet to work again, and where each group stands. Pure.
+//! Derives from the history which clients have not resumed work after the faults, and how far each
+//! group has consumed. Pure.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,11 +13,14 @@ use crate::{
     history::{History, Peer, Presence},
 };
 
-/// A client that worked for less than this may have had only one thing to do.
+/// A client that was active for less than this time may have had a one-time task, and need not
+/// resume after a fault.
 const STEADY_MS_MIN: u64 = 500;
-/// One that had stopped this long before the first fault had finished its work.
+/// A client that had been idle for this long before the first fault is assumed to have finished its
+/// work.
 const PAUSE_MS_MAX: u64 = 1_200;
-/// A producer that writes less often, on average, may wait for a rare event, as one of dead letters does.
+/// A producer with a longer average time between writes may only write on rare events, like a
+/// dead-letter producer, and need not resume after a fault.
 const WRITE_INTERVAL_MS_MAX: u64 = 5_000;
 /// Kafka Streams uses this consumer only while it loads a state store.
 const RESTORE_CONSUMER: &str = "restore-consumer";
@@ -28,28 +32,29 @@ pub(crate) type IsAlive<'a> = &'a dyn Fn(u32) -> bool;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Process {
     Running,
-    /// It has exited, and the rest of its instance runs on. Nothing has seen its exit code.
+    /// The process has exited while the rest of its application instance still runs, so its exit
+    /// code is unknown.
     ExitedAlone,
-    /// Its whole instance has ended, or it belonged to none.
+    /// The process has ended together with its application instance, or it belonged to no instance.
     Ended,
 }
 
 /// What the proxy saw of one group on one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reading {
-    /// Where its processes began to fetch, if they did.
+    /// The offset at which the group's processes began to fetch, or `None` if they never did.
     pub start: Option<i64>,
-    /// The end of their last delivery.
+    /// The end offset of the last records that were delivered to the group's processes.
     pub delivered: Option<i64>,
-    /// The offset that it last asked to commit.
+    /// The offset that the group last asked to commit.
     pub committed: Option<i64>,
 }
 
-/// The partitions of each group, by its name.
+/// The progress of each group on each of its partitions, by group name.
 pub(crate) type Groups = BTreeMap<String, BTreeMap<TopicPartition, Reading>>;
 
-/// Describes each client that worked steadily into the time of the `faults`, and has neither worked after
-/// it nor closed in good order.
+/// Describes each client that was working steadily when the `faults` began, and that has neither
+/// worked since they ended nor closed its connections cleanly.
 pub(crate) fn silent_clients(
     history: &History,
     faults: &Range<RunMs>,
@@ -74,7 +79,8 @@ pub(crate) fn silent_clients(
                 seconds(span.end)
             ));
         }
-        // A member may have no partitions, and then only sends heartbeats.
+        // A group member may have no partitions and only send heartbeats, so any request counts as
+        // activity for it.
         let read_ms = if peer.joined.is_empty() {
             peer.fetched.as_ref().filter(is_steady)?.end
         } else {
@@ -85,7 +91,8 @@ pub(crate) fn silent_clients(
     };
     let present = history.clients.iter().filter(|peer| {
         let is_dropped = peer.presence == Presence::Dropped;
-        // The proxy cannot see a close while the nodes are down. A later client in the same role shows it.
+        // While the nodes are down, the proxy cannot see a client close. A client counts as closed
+        // if a later client has taken over its role.
         match peer.pid.map_or(Process::Running, process) {
             Process::Running if is_dropped => {
                 !history.clients_of(peer.pid).any(|new| replaces(new, peer))
@@ -111,8 +118,9 @@ fn replaces(new: &Peer, old: &Peer) -> bool {
     follows(&new.wrote, &old.wrote) || follows(&new.fetched, &old.fetched)
 }
 
-/// A producer in a process that consumes is taken to have work only while that process gets records,
-/// unless it writes those records itself.
+/// Returns whether a producer should have had something to write since `since_ms`. A producer in a
+/// consuming process is assumed to have work only while that process receives records, unless the
+/// producer began to write before the first record was received.
 fn has_work(history: &History, producer: &Peer, since_ms: RunMs) -> bool {
     let deliveries = || {
         history
@@ -134,8 +142,9 @@ fn has_work(history: &History, producer: &Peer, since_ms: RunMs) -> bool {
         .is_none_or(|last_ms| last_ms >= since_ms || first_write_ms < first_delivery_ms())
 }
 
-/// Returns whether other producers in a consuming process have gone on with all of this one's topics.
-/// Kafka Streams has a producer for each thread, and a rebalance can leave a thread without a task.
+/// Returns whether, in a consuming process, other producers have taken over all topics of
+/// `producer` since `since_ms`. Kafka Streams has a producer for each thread, and a rebalance can
+/// leave a thread without a task.
 fn is_relieved(history: &History, producer: &Peer, since_ms: RunMs) -> bool {
     let mut own = BTreeSet::new();
     let mut continued = BTreeSet::new();
@@ -153,8 +162,8 @@ fn is_relieved(history: &History, producer: &Peer, since_ms: RunMs) -> bool {
     neighbours.any(|peer| !peer.joined.is_empty()) && own.is_subset(&continued)
 }
 
-/// Returns what each group consumes. A group whose processes have ended is left out where one that
-/// began later has taken its place, as with a group id that is new at every start.
+/// Returns the progress of each group. A group is left out if its processes have ended and a later
+/// group has replaced it, as happens when an application uses a new group id at every start.
 pub(crate) fn groups(history: &History, is_alive: IsAlive<'_>) -> Groups {
     let mut groups = Groups::new();
     for (partition, traffic) in history
@@ -208,7 +217,8 @@ pub(crate) fn groups(history: &History, is_alive: IsAlive<'_>) -> Groups {
     groups
 }
 
-/// Returns the median time between two commits of one client on one partition, which is never 0.
+/// Returns the median time between two consecutive commits of one client on one partition. The
+/// result is never 0.
 pub(crate) fn commit_interval_ms(history: &History) -> Option<u64> {
     let mut intervals: Vec<u64> = history
         .partitions
@@ -257,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_must_work_again_or_close() {
+    fn a_client_is_reported_as_silent_unless_it_resumes_or_closes_after_the_faults() {
         assert!(is_silent(|_| {}));
         assert!(is_silent(|peer| peer.presence = Presence::Dropped));
         assert!(!is_silent(|peer| peer.presence = Presence::Closed));
@@ -269,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_child_process_that_exits_in_an_outage_has_not_closed_in_good_order() {
+    fn a_client_whose_child_process_exits_during_an_outage_is_reported_as_silent() {
         assert!(is_silent(
             |peer| (peer.pid, peer.presence) = (Some(3), Presence::Dropped)
         ));

@@ -1,7 +1,8 @@
 //! Judges what consumers were delivered, and what their groups committed.
 //!
-//! A Fetch names no group. A record counts as delivered to a group if any client got it that runs
-//! in the process of one of the group's clients. That can hide a skip, but cannot invent one.
+//! A Fetch request names no group. So a record counts as delivered to a group if it was delivered
+//! to any client in the same process as one of the group's clients. This rule can miss a skipped
+//! record, but never reports one falsely.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -77,7 +78,7 @@ fn count(log: &Log, offsets: &Range<i64>, state: State) -> Option<(i64, u64)> {
     Some((first, batches.map(|batch| batch.count_in(offsets)).sum()))
 }
 
-/// Whose progress a delivery continues.
+/// The group that a delivery is attributed to, or the client if it is not in exactly one group.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Reader<'a> {
     Group(&'a str),
@@ -106,7 +107,7 @@ fn follow_deliveries(
         let (_, base, at_ms) = acknowledged.get(index)?;
         (*base < offsets.end).then_some(*at_ms)
     };
-    // The highest offset so far, and the last delivery.
+    // For each reader: the highest end offset that was delivered so far, and its last delivery.
     let mut progress = BTreeMap::<Reader<'_>, (i64, &Delivery)>::new();
     for delivery in &traffic.deliveries {
         let peer = &history.clients[delivery.client];
@@ -137,7 +138,8 @@ fn follow_deliveries(
         report.stall(since_ms..delivery.at_ms, Some(delivery.node), true);
         progress.insert(reader, (highest.max(end), delivery));
     }
-    // A group that never resumed.
+    // Report a stall for each group that kept polling but never received records that were
+    // available.
     for (reader, (highest, last)) in progress {
         let times = available_ms(highest..i64::MAX).zip(history.clients[last.client].last_read_ms);
         if let (Reader::Group(_), Some((ready_ms, until_ms))) = (reader, times)
@@ -148,7 +150,7 @@ fn follow_deliveries(
     }
 }
 
-/// One group on one partition.
+/// The deliveries and commits of one consumer group on one partition.
 struct Group<'a> {
     name: &'a str,
     history: &'a History,
@@ -193,8 +195,9 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Returns the highest commit, and the offsets below it that the group was never delivered.
-    /// Offsets that a tool or an unseen member has moved the group past do not count.
+    /// Returns the highest commit, and the offset ranges below it that were never delivered to the
+    /// group. Offsets do not count if an admin tool, or a member that bypassed the proxy, moved the
+    /// group past them.
     fn undelivered(&self) -> Option<(&'a Commit, Vec<Range<i64>>)> {
         let commits = &self.offsets.commits;
         let clients = &self.history.clients;
@@ -207,7 +210,8 @@ impl<'a> Group<'a> {
         });
         let seen = BTreeSet::from_iter(commits.iter().map(|commit| commit.offset));
         let unseen = self.offsets.fetched.difference(&seen).copied();
-        // The first fetch of a `client.id` that is in several groups may have been another group's.
+        // If a `client.id` is in several groups, its first fetch may have been for another group,
+        // so start at its first commit.
         let first = commits
             .first()
             .filter(|commit| clients[commit.client].groups.len() > 1);
@@ -235,7 +239,8 @@ impl<'a> Group<'a> {
             return;
         };
         for hole in holes {
-            // The consumer may have been moved past the records that a deletion removed.
+            // Offsets below the log start offset are counted as unchecked: the consumer may have
+            // skipped them only because they were deleted.
             let removed = log.offsets.start.min(hole.end) - hole.start;
             reports[commit.client].unchecked_others += u64::try_from(removed).unwrap_or(0);
             let hole = hole.start.max(log.offsets.start)..hole.end;

@@ -17,7 +17,8 @@ use crate::{
     observed::{Client, Observed, Window},
 };
 
-/// A stall of this length is far longer than a failover, and is explained if a wait shows why.
+/// A stall of this length is far longer than a failover. It becomes a finding if the client was
+/// waiting for a leader or a group that long.
 const LONG_STALL_MS: u64 = 8_000;
 
 pub(super) struct Report<'a> {
@@ -27,20 +28,24 @@ pub(super) struct Report<'a> {
     pub delivered: u64,
     pub has_fetched: bool,
 
-    /// Records whose fate the log no longer shows: acknowledged ones, and others.
+    /// The acknowledged records that cannot be checked, because that part of the log is gone.
+    /// `unchecked_others` counts all other such records.
     pub unchecked_acknowledged: u64,
     pub unchecked_others: u64,
     /// Records in the log whose last attempt was not acknowledged.
     pub stored_unacknowledged: u64,
-    /// The last attempt of each record that was never stored, by the record's content.
+    /// The last attempt to send each record that was never stored, by the hash of the record's
+    /// content.
     pub abandoned: BTreeMap<u64, (&'a TopicPartition, &'a Attempt)>,
-    /// The first use and the records of each `(acks, is idempotent, is transactional)`.
+    /// For each kind of producer that the client has used: the time of its first write, and its
+    /// number of records.
     producers: BTreeMap<(i16, bool, bool), (RunMs, u64)>,
     tallies: BTreeMap<Problem, Tally>,
     stalls_ms: Vec<Option<u64>>,
-    /// The longest wait that explains a stall, for each cause and fault.
+    /// The longest wait that explains a stall, by its cause and the index of the fault.
     long_waits: BTreeMap<(Problem, usize), &'a Range<RunMs>>,
-    /// By second.
+    /// For each second of the run, the slowest write that completed in it: (end time, latency in
+    /// ms).
     latencies: BTreeMap<u64, (RunMs, u64)>,
 }
 
@@ -101,7 +106,8 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Notes a time without progress. `leader` is the node that ended it, if any did.
+    /// Records a period in which the client made no progress. `leader` is the node whose response
+    /// ended the stall, if there was one.
     pub(super) fn stall(&mut self, during: Range<RunMs>, leader: Option<BrokerId>, is_read: bool) {
         for (index, fault) in self.faults.iter().enumerate() {
             if during.end < fault.start_ms || during.start > fault.end_ms {
@@ -131,7 +137,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Adds the evidence about the same client in another process.
+    /// Merges the report of a client with the same `client.id` in another process into this report.
     pub(super) fn absorb(&mut self, other: Report<'a>) {
         self.acknowledged += other.acknowledged;
         self.delivered += other.delivered;
@@ -154,7 +160,8 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Without `is_complete` the evidence may mislead, so only the counts are kept.
+    /// Adds the client and its findings to `observed`. If the history is not complete, findings
+    /// could be false, so only the counts are added.
     pub(super) fn finish(mut self, is_complete: bool, observed: &mut Observed) {
         self.add_long_waits();
         self.add_risks();

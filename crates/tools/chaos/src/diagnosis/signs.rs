@@ -1,4 +1,4 @@
-//! Warns of what the requests suggest about the application, but cannot prove.
+//! Warns of bugs in the application that its requests suggest but cannot prove.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,9 +11,11 @@ use crate::{
     history::{ClientIndex, History},
 };
 
-/// A gap in the writes is at least this long, and ten times the usual distance of two batches.
+/// A pause in a client's writes is suspicious if it is at least this long, and ten times the median
+/// time between two batches.
 const GAP_MS_MIN: u64 = 2_500;
-/// If more than one record in this many is a repeat, equal records are normal for the application.
+/// If more than one in this many records repeats an earlier record, the application is assumed to
+/// send equal records on purpose.
 const RECORDS_PER_RESEND_MIN: u64 = 3;
 
 pub(super) fn judge(history: &History, reports: &mut [Report<'_>]) {
@@ -39,7 +41,8 @@ pub(super) fn judge(history: &History, reports: &mut [Report<'_>]) {
     find_write_gaps(history, reports);
 }
 
-/// A process that gets the same input twice rightly writes the same output twice.
+/// Returns whether records were redelivered to the process. If so, it is right to write the same
+/// output twice.
 fn has_read_again(history: &History, pid: Option<u32>) -> bool {
     history.partitions.values().any(|traffic| {
         let own = traffic
@@ -52,7 +55,8 @@ fn has_read_again(history: &History, pid: Option<u32>) -> bool {
     })
 }
 
-/// Returns whether a record from before the gap was acknowledged only in its second half, or later.
+/// Returns whether the client was blocked during the gap: a record that it created before the gap
+/// was acknowledged only in the gap's second half, or later.
 fn was_waiting(history: &History, client: ClientIndex, gap: &Range<RunMs>) -> bool {
     let mut attempts = history
         .partitions
@@ -72,7 +76,8 @@ fn find_plain_commits(history: &History, reports: &mut [Report<'_>]) {
         .iter()
         .filter(|peer| !peer.transactional_ids.is_empty());
     let mut pids = BTreeSet::from_iter(transactional.map(|peer| peer.pid));
-    // If its transactions have offsets, its plain commits belong to other work.
+    // If a process also commits offsets inside its transactions, its non-transactional commits are
+    // assumed to belong to other work.
     let commits = history
         .partitions
         .values()
@@ -99,7 +104,8 @@ fn find_plain_commits(history: &History, reports: &mut [Report<'_>]) {
     }
 }
 
-/// A process that consumes has such gaps whenever its input stalls, so only the others are judged.
+/// Finds long pauses in a producer's record timestamps during faults. Processes that also consume
+/// are skipped, because they pause whenever their input stalls.
 fn find_write_gaps(history: &History, reports: &mut [Report<'_>]) {
     let mut created = BTreeMap::<ClientIndex, Vec<Range<RunMs>>>::new();
     for sent in history
@@ -157,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_unusual_pause_that_no_batch_covers_is_a_gap() {
+    fn a_write_gap_is_a_pause_between_batches_that_is_much_longer_than_usual() {
         assert_eq!(
             gaps(vec![1..9, 10..20, 21..30, 9_000..9_001]).pop(),
             Some(30..9_000)

@@ -25,8 +25,9 @@ const fn acked(offset: i64) -> Outcome {
     Outcome::Acknowledged(Some(offset))
 }
 
-/// One partition and two clients in different processes. A batch is a string with one record per
-/// letter, of which a capital is also the key. Every step takes 10 ms.
+/// Builds a history with one partition, and two clients in different processes. A batch is written
+/// as a string with one record per letter; an uppercase letter is also the record's key. Every step
+/// takes 10 ms.
 struct Run {
     history: History,
     traffic: Traffic,
@@ -185,7 +186,7 @@ fn sequence(sequence: i32) -> BatchId {
 }
 
 #[test]
-fn a_loss_names_its_cause_in_the_librarys_spelling() {
+fn the_advice_for_lost_records_spells_settings_as_the_client_library_does() {
     for (acks, durability, fix) in [
         (1, Durability::Full, "Set acks='all'."),
         (-1, Durability::OneReplica, "replication factor 3"),
@@ -229,7 +230,7 @@ fn the_report_says_when_it_does_not_know_the_library() {
 }
 
 #[test]
-fn what_retention_or_compaction_removed_is_unknown() {
+fn records_that_retention_or_compaction_removed_are_unchecked_and_not_lost() {
     let mut run = Run::new(-1);
     for (offset, values) in [(0, "a"), (1, "b"), (2, "cd"), (4, "e")] {
         run.send(1, values, acked(offset));
@@ -255,7 +256,7 @@ fn what_retention_or_compaction_removed_is_unknown() {
 }
 
 #[test]
-fn a_retry_in_another_batch_is_a_duplicate() {
+fn a_record_that_is_retried_in_another_batch_and_stored_twice_is_a_duplicate() {
     let mut run = Run::new(-1);
     run.send(1, "ab", LOST);
     run.send(2, "abc", acked(2));
@@ -333,7 +334,7 @@ fn equal_records_that_were_sent_on_purpose_are_no_duplicates() {
 }
 
 #[test]
-fn only_a_newer_record_of_the_same_producer_overtakes_a_retry() {
+fn a_retry_is_reordered_only_if_a_newer_record_of_the_same_producer_is_stored_first() {
     let fails = "reordered 1!";
     let warns = "reordered 1";
     for (connection, newer, expected) in [(2, "b", fails), (2, "B", warns), (3, "b", "")] {
@@ -354,7 +355,7 @@ fn only_a_newer_record_of_the_same_producer_overtakes_a_retry() {
 }
 
 #[test]
-fn a_record_is_abandoned_unless_it_was_sent_again() {
+fn a_record_whose_write_failed_is_abandoned_unless_it_was_sent_again() {
     let mut run = Run::new(-1);
     run.send(1, "ab", NOT_LEADER).id = sequence(0);
     run.send(2, "a", acked(0)).records[0].timestamp = 99;
@@ -382,7 +383,7 @@ fn an_idempotent_batch_must_be_stored_once_and_in_sequence() {
 }
 
 #[test]
-fn only_a_transaction_without_a_coordinator_fails_the_run() {
+fn an_open_transaction_fails_the_run_only_if_no_coordinator_will_end_it() {
     let ongoing = OpenTransaction::Ongoing { timeout_ms: 1 };
     for (state, expected) in [
         (ongoing, "open-transaction 1"),
@@ -410,7 +411,7 @@ fn jumping_group() -> Run {
 }
 
 #[test]
-fn a_commit_skips_only_committed_records_that_nobody_moved_the_group_past() {
+fn undelivered_records_are_not_skipped_if_they_were_aborted_or_the_group_was_reset() {
     let findings = |edit: fn(&mut Run)| {
         let mut run = jumping_group();
         edit(&mut run);
@@ -438,7 +439,7 @@ fn a_commit_skips_only_committed_records_that_nobody_moved_the_group_past() {
 }
 
 #[test]
-fn what_another_group_with_the_same_client_id_left_unread_is_not_skipped() {
+fn a_client_id_that_two_groups_share_causes_no_false_skipped_finding() {
     let mut run = Run::new(-1);
     run.history.clients[0].groups.insert("other".to_owned());
     run.store(&["a", "b", "c"]);
@@ -449,7 +450,7 @@ fn what_another_group_with_the_same_client_id_left_unread_is_not_skipped() {
 }
 
 #[test]
-fn redelivery_is_allowed_but_aborted_records_are_not() {
+fn a_redelivery_does_not_fail_the_run_but_a_delivery_of_aborted_records_does() {
     let mut run = Run::new(-1);
     run.store(&["ab"]);
     run.store_transactional("cd", 0);
@@ -461,7 +462,7 @@ fn redelivery_is_allowed_but_aborted_records_are_not() {
 }
 
 #[test]
-fn a_stall_spans_the_retries_and_blames_the_wait_for_a_replaced_leader() {
+fn a_stall_includes_the_retries_and_is_explained_by_the_wait_for_the_old_leader() {
     let mut run = Run::new(-1);
     run.send(1, "a", acked(0));
     // An idle producer is not stalled.
@@ -488,7 +489,7 @@ fn a_stall_spans_the_retries_and_blames_the_wait_for_a_replaced_leader() {
 }
 
 #[test]
-fn a_producer_that_later_reads_its_records_has_not_waited_for_them() {
+fn the_time_before_a_client_begins_to_consume_is_not_a_stall() {
     let mut run = Run::new(-1);
     run.send(1, "a", acked(0));
     run.store(&["a"]);

@@ -2,11 +2,11 @@
 //!
 //! Without idempotence nothing marks a retry, and clients may put a retried record in another
 //! batch. A record counts as retried if it was sent again, with the same key, value, headers and
-//! timestamp, after an attempt that had ended for the client without an acknowledgement. Once a
-//! client has sent such an equal record in any other way, that record proves nothing.
+//! timestamp, after an attempt that ended without an acknowledgement. If a client also sends an
+//! equal record when no attempt had failed, its copies cannot be told from retries and are ignored.
 //!
 //! sarama and kafkajs give each attempt a new timestamp. So timestamps are ignored for a client
-//! that repeats no record in any other way.
+//! that sends equal records only as retries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,15 +21,16 @@ use crate::history::{
     Attempt, BatchId, ClientIndex, EventKind, History, Outcome, RecordId, Traffic, error_name,
 };
 
-/// A write that ends within this time of a SIGKILL has died with its process.
+/// An unacknowledged write is not reported as abandoned if its process got SIGKILL up to this long
+/// after the write ended.
 const KILL_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// With the base offset.
+    /// The batch is in the log at this base offset.
     Stored(i64),
     Missing,
-    /// That part of the log is gone.
+    /// The part of the log that could hold the batch was deleted or compacted.
     Unknown,
 }
 
@@ -96,8 +97,9 @@ pub(super) fn count_abandoned(history: &History, reports: &mut [Report<'_>]) {
     }
 }
 
-/// A stored batch without idempotence belongs to one attempt: the one that was acknowledged with
-/// its offset, or else the first equal one that can have reached it.
+/// Finds each attempt in the log. A stored batch without idempotence is matched with only one
+/// attempt: the attempt that was acknowledged with its offset, or else the first attempt with equal
+/// records that can have been stored there.
 fn fates(attempts: &[Attempt], log: &Log) -> Vec<Fate> {
     let data = log
         .batches
@@ -126,7 +128,8 @@ fn fates(attempts: &[Attempt], log: &Log) -> Vec<Fate> {
         }
     };
     let mut fates = vec![Fate::Unknown; attempts.len()];
-    // A batch is stored behind those that were acknowledged before it was sent: (time, end offset).
+    // A batch is stored after all batches that were acknowledged before it was sent. `floors` has
+    // the acknowledgement time and end offset of those batches.
     let mut floors = Vec::new();
     for (sent, fate) in attempts.iter().zip(&mut fates) {
         if let Some(offset) = sent.offset() {
@@ -150,13 +153,15 @@ fn fates(attempts: &[Attempt], log: &Log) -> Vec<Fate> {
 struct Stream<'a> {
     partition: &'a TopicPartition,
     attempts: Vec<(&'a Attempt, Fate)>,
-    /// Whether only their timestamps tell some different records apart.
+    /// Whether timestamps are needed to tell the client's records apart, because some have equal
+    /// content.
     needs_timestamps: bool,
-    /// The attempts of each record that had an unacknowledged one, as the index of the attempt and
-    /// the record's position in it. `None` if it was also sent on purpose. Of an idempotent batch
-    /// only the decisive attempt counts.
+    /// For each record that had an unacknowledged attempt: all its attempts, as (index of the
+    /// attempt, position in the batch). `None` if an equal record was also sent on purpose. An
+    /// idempotent batch counts only with the attempt that decides its outcome.
     histories: BTreeMap<RecordId, Option<Vec<(usize, i64)>>>,
-    /// For each idempotent batch: its first attempt, and the one that decides its outcome.
+    /// For each idempotent batch, the indexes of two attempts: the first, and the decisive attempt,
+    /// which is the first acknowledged or else the last.
     sequences: BTreeMap<BatchId, (usize, usize)>,
 }
 
@@ -173,7 +178,8 @@ impl<'a> Stream<'a> {
         }
         let mut stream = Stream {
             partition,
-            // The history lacks most records of an idempotent producer, whose repeats go unseen.
+            // The history does not keep most records of an idempotent producer, so assume that they
+            // repeat.
             needs_timestamps: !sequences.is_empty() || has_repeats(&attempts),
             attempts,
             histories: BTreeMap::new(),
@@ -209,7 +215,8 @@ impl<'a> Stream<'a> {
         histories
     }
 
-    /// Returns the attempts with their indexes, but only one of each idempotent batch.
+    /// Returns the attempts with their indexes. Of an idempotent batch, only the attempt that
+    /// decides its outcome is returned.
     fn decisive(&self) -> impl Iterator<Item = (usize, &'a Attempt, Fate)> {
         let attempts = self.attempts.iter().enumerate();
         let attempts = attempts.map(|(index, (sent, fate))| (index, *sent, *fate));
@@ -235,7 +242,8 @@ impl<'a> Stream<'a> {
         self.histories.get(&self.key(record))?.as_deref()
     }
 
-    /// Returns the first attempts of the oldest and the newest record in an attempt.
+    /// Returns the indexes of the attempts in which the first and the last record of attempt
+    /// `index` were first sent.
     fn origins(&self, index: usize) -> (usize, usize) {
         let sent = self.attempts[index].0;
         if let Some((first, _)) = self.sequences.get(&sent.id) {
@@ -252,8 +260,9 @@ impl<'a> Stream<'a> {
         (oldest, ends.next().unwrap_or(oldest))
     }
 
-    /// A client sends nothing while it knows no leader, so a wait begins when the record was
-    /// created, but not before the partition's last acknowledgement.
+    /// Records the stalls and latencies of the client's writes. A client sends nothing while it
+    /// knows no leader, so a wait begins when the record was created, but not before the
+    /// partition's last acknowledgement.
     fn measure(&self, report: &mut Report<'_>) {
         let mut progress_ms = None;
         for (index, (sent, _)) in self.attempts.iter().enumerate() {
@@ -300,7 +309,8 @@ impl<'a> Stream<'a> {
                     };
                     report.add(problem, count, sent.ended_ms, &|| self.place(sent.offset()));
                 }
-                // The transaction cannot commit, so the application knows.
+                // A transaction with an unacknowledged write cannot commit, so the application
+                // learns of the failure.
                 _ if sent.is_transactional => {}
                 Fate::Unknown => {}
                 Fate::Stored(_) => {
@@ -325,7 +335,7 @@ impl<'a> Stream<'a> {
         })
     }
 
-    /// Returns those of a missing batch's records for which no other attempt made up.
+    /// Returns the records of a missing batch that no other attempt has stored either.
     fn never_stored(&self, index: usize) -> impl Iterator<Item = &RecordId> {
         self.last_attempts(index).filter(|record| {
             let mut history = self.history(record).into_iter().flatten();
@@ -366,7 +376,8 @@ impl<'a> Stream<'a> {
                     format!("{} at offsets {offset} and {again}", self.partition)
                 },
             );
-            // An earlier copy may have been removed since.
+            // The order cannot be judged if the log may have lost an earlier copy of the record to
+            // retention or compaction.
             let is_known = history
                 .iter()
                 .all(|(index, _)| self.attempts[*index].1 != Fate::Unknown);
@@ -387,8 +398,9 @@ impl<'a> Stream<'a> {
         }
     }
 
-    /// Returns the key hashes of the newer batches that were stored below `base` between the attempts
-    /// `first` and `last`. They must share a connection with those: two producers may have one `client.id`.
+    /// Returns the key hashes of the newer batches that overtook a retry: they were sent between
+    /// the attempts `first` and `last`, and stored below the offset `base`. Only batches on the
+    /// connection of one of the two attempts count, because two producers may share a `client.id`.
     fn overtaking_keys(&self, first: usize, last: usize, base: i64) -> BTreeSet<u64> {
         let connections = [first, last].map(|index| self.attempts[index].0.connection);
         let overtaking = (first + 1..last).filter(|&index| {
@@ -470,7 +482,8 @@ impl<'a> Stream<'a> {
     }
 }
 
-/// Returns whether some key, value and headers were sent again in a way that was no retry.
+/// Returns whether the client sent two records with the same key, value and headers where the
+/// second cannot have been a retry.
 fn has_repeats(attempts: &[(&Attempt, Fate)]) -> bool {
     let mut records = Vec::new();
     for (index, (sent, _)) in attempts.iter().enumerate() {
@@ -481,7 +494,8 @@ fn has_repeats(attempts: &[(&Attempt, Fate)]) -> bool {
     pairs.any(|(a, b)| a.0 == b.0 && !may_retry(attempts[a.1].0, attempts[b.1].0))
 }
 
-/// Returns whether `earlier` had ended without success for the client when it sent `later`.
+/// Returns whether `later` can be a retry of `earlier`: the client had seen `earlier` fail, or had
+/// given up its connection.
 fn may_retry(earlier: &Attempt, later: &Attempt) -> bool {
     let is_elsewhere = earlier.connection != later.connection;
     let epoch = |sent: &Attempt| match sent.id {
@@ -492,7 +506,8 @@ fn may_retry(earlier: &Attempt, later: &Attempt) -> bool {
     };
     match earlier.outcome {
         _ if std::ptr::eq(earlier, later) => false,
-        // Within an epoch, a retry keeps its sequence.
+        // Within one producer epoch a retry keeps its sequence number, so a batch with another
+        // sequence is not a retry.
         _ if earlier.is_idempotent() && epoch(earlier) == epoch(later) => false,
         Outcome::Acknowledged(_) => false,
         Outcome::Failed(_) => is_elsewhere || earlier.ended_ms <= later.sent_ms,

@@ -1,7 +1,8 @@
 //! Names the cause of a finding where the history shows one.
 //!
 //! # Invariant
-//! Each piece of advice first says what was seen. If no pattern fits, there is none.
+//! Each piece of advice first says what was observed. If the history fits no known pattern, no
+//! advice is given.
 
 use std::ops::RangeInclusive;
 
@@ -11,9 +12,11 @@ use crate::{
     history::{Actor, ClientIndex, EventKind, History},
 };
 
-/// A consumer that has left its group this often in one process does so regularly.
+/// A consumer that leaves its group this many times in one process gets the advice about
+/// `max.poll.interval.ms`.
 const DEPARTURES_MIN: usize = 3;
-/// A producer may send the batch of one partition this much later than a newer one of another.
+/// A producer batches per partition, so it may send a record this much later than a newer record
+/// for another partition.
 const BATCH_SKEW_MS: u64 = 1_000;
 
 pub(super) fn advise(history: &History, finding: &Finding) -> Option<String> {
@@ -31,7 +34,8 @@ fn missing(history: &History, record: &FollowedRecord) -> Option<&'static str> {
     let first = history.deliveries_of(&record.input).next()?;
     let last = history.deliveries_of(&record.input).last()?;
     let commit = history.commit_past(&record.input, last.at_ms)?;
-    // The offsets of an aborted transaction do not count, so a later commit is the one that passed it.
+    // Offsets that were committed in an aborted transaction have no effect, so look as far as the
+    // next transaction commit.
     let next_transaction_end = history
         .events_of(last.client)
         .find(|event| event.at_ms >= commit.sent_ms && event.kind == EventKind::TransactionCommit);
@@ -45,7 +49,8 @@ fn missing(history: &History, record: &FollowedRecord) -> Option<&'static str> {
              After an abort, seek back to the committed offsets.",
         );
     }
-    // If a later input has an output from the same process, the record was not just waiting its turn.
+    // If the same process wrote an output for a later input, the missing record was not merely
+    // waiting in a queue.
     let next_write = history.write_of(record.next_output.as_ref()?)?;
     let ending = history.ending_of(last.client);
     if ending.is_some_and(|ending| ending.at_ms <= next_write.sent_ms + BATCH_SKEW_MS) {

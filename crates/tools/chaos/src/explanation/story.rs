@@ -1,4 +1,4 @@
-//! Selects the few steps that lead to a finding.
+//! Selects a finding's story: the few steps of the history that led to it.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
@@ -9,15 +9,16 @@ use crate::{
     history::EventKind,
 };
 
-/// With this many steps, a finding still fits on one screen.
+/// The maximum length of a story, so that a finding fits on one screen.
 const STEPS_MAX: usize = 12;
-/// The most deliveries of a record in a story, and the most writes.
+/// A story shows at most this many deliveries of a record, and this many writes of its outputs.
 const REPEATS_MAX: usize = 2;
-/// A fault can harm what happened this long before it began.
+/// A fault can affect requests that were sent up to this long before it began.
 const LEAD_MS: u64 = 500;
-/// With more faults than this, it is unknown which one a check at the end has noticed.
+/// If a run had more faults than this, a finding of the final checks gets no story, because it is
+/// unknown which fault caused it.
 const SUSPECTS_MAX: usize = 2;
-/// The kinds of steps that a story has beside its own, the most telling first.
+/// The kinds of steps that are added to a story as context, the most informative first.
 const CONTEXT: [EventKind; 9] = [
     EventKind::Fault,
     EventKind::TransactionAbort,
@@ -35,7 +36,8 @@ pub(super) fn tell(timeline: &Timeline<'_>, finding: &mut Finding) {
     let mut steps = match &finding.records[..] {
         [record] => follow(timeline, record, "the record"),
         [older, newer] => {
-            // Within one millisecond, the newer record is fetched last and written first.
+            // Insert the newer record's steps between the older record's fetches and writes. The
+            // later sort is stable, so this order decides among steps in the same millisecond.
             let mut steps = follow(timeline, older, "the older record");
             let writes = steps.partition_point(|step| step.kind != EventKind::Write);
             steps.splice(writes..writes, follow(timeline, newer, "the newer record"));
@@ -57,7 +59,8 @@ pub(super) fn tell(timeline: &Timeline<'_>, finding: &mut Finding) {
     finding.story = steps;
 }
 
-/// Returns a record's deliveries, the commit that passed it after each, and the writes of its outputs.
+/// Returns the steps of one input record: its deliveries, the first commit past it after each
+/// delivery, and the writes of its outputs.
 fn follow(timeline: &Timeline<'_>, record: &FollowedRecord, name: &str) -> Vec<Step> {
     let history = timeline.history;
     let input = &record.input;
@@ -100,8 +103,8 @@ fn follow(timeline: &Timeline<'_>, record: &FollowedRecord, name: &str) -> Vec<S
     steps
 }
 
-/// Returns the period of a record's steps. A record that may be lost is also followed to the next
-/// fault, which may have found it in a buffer.
+/// Returns the period that a record's steps cover. If the record may be lost, the period extends to
+/// the end of the next fault, which may have hit while the record was in a buffer.
 fn around_record(
     timeline: &Timeline<'_>,
     finding: &mut Finding,
@@ -126,7 +129,8 @@ fn around_record(
     Some(next_fault.map_or(first.at_ms, |fault| fault.start_ms.min(first.at_ms))..=last_ms)
 }
 
-/// Returns the period from the fault that preceded the finding, and adds the application's last work.
+/// Returns the period from the preceding fault until the finding, and adds the application's last
+/// fetches, writes and commits to `steps`.
 fn around_fault(
     timeline: &Timeline<'_>,
     finding: &mut Finding,
@@ -164,8 +168,8 @@ fn around_fault(
     Some(start_ms..=noticed_ms + LEAD_MS)
 }
 
-/// Fills the story with notable steps of the period. Of those that differ only in their numbers,
-/// it takes the first.
+/// Adds notable steps from the period to the story. Of several steps whose texts differ only in
+/// numbers, only the first is added.
 fn add_context(
     timeline: &Timeline<'_>,
     finding: &Finding,

@@ -1,4 +1,4 @@
-//! Puts the history and the faults into words, on one time axis.
+//! Turns the history and the faults into a timeline of steps in plain words.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -17,12 +17,14 @@ use crate::{
     outcome::Injected,
 };
 
-/// The most routine steps in a report, and the most others.
+/// A report has at most this many routine steps (fetches, writes and commits), and this many
+/// notable steps.
 const STEPS_MAX: usize = 2_000;
 /// Routine steps are sampled densely within this time of the finding.
 const FOCUS_MS: u64 = 1_000;
 const DENSE_INTERVAL_MS: u64 = 20;
-/// Elsewhere, a client has about this many samples of each kind and partition in a run.
+/// Away from the finding, each client gets about this many samples per run, for each kind of step
+/// and partition.
 const SAMPLES: u64 = 80;
 
 pub(super) struct Timeline<'a> {
@@ -32,7 +34,8 @@ pub(super) struct Timeline<'a> {
     pub notable: Vec<Step>,
 }
 
-/// A routine entry of the history. There can be millions, so only the chosen ones get a text.
+/// A fetch, write or commit in the history. There can be millions, so only the sampled entries are
+/// turned into text.
 #[derive(Clone, Copy)]
 pub(super) enum Routine<'a> {
     Delivery(&'a TopicPartition, &'a Delivery),
@@ -95,8 +98,8 @@ impl<'a> Timeline<'a> {
         timeline
     }
 
-    /// Returns the notable steps and a sample of the others. Of too many notable ones, those closest
-    /// to `focus_ms` remain.
+    /// Returns the notable steps and a sample of the routine steps. If there are too many notable
+    /// steps, those closest to `focus_ms` are kept.
     pub(super) fn sample(&self, focus_ms: Option<RunMs>, duration_ms: RunMs) -> Vec<Step> {
         let distance = |at_ms: RunMs| at_ms.abs_diff(focus_ms.unwrap_or(0));
         let mut routine = Vec::new();
@@ -239,7 +242,8 @@ impl<'a> Timeline<'a> {
         self.step(sent.ended_ms, sent.client, EventKind::Error, &text)
     }
 
-    /// Returns a step for each delivery that does not continue the same client's previous one.
+    /// Returns a step for each delivery that does not start where the same client's previous
+    /// delivery ended.
     fn positions(
         &self,
         partition: &TopicPartition,

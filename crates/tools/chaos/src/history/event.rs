@@ -18,11 +18,11 @@ pub(crate) struct Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Actor {
     Client(ClientIndex),
-    /// With the index of the instance, from 0.
+    /// An application instance, by its index from 0.
     Instance(usize),
 }
 
-/// A class of events. The report gives each its own mark.
+/// A class of events. The report's timeline draws each class with its own symbol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
@@ -52,7 +52,7 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// Returns whether a healthy application has such events all the time.
+    /// Returns whether the kind is routine: a healthy application has such events all the time.
     pub(crate) fn is_routine(self) -> bool {
         matches!(
             self,

@@ -14,13 +14,14 @@ use parking_lot::Mutex;
 
 use super::recorder::{Pending, Recorder};
 
-/// DescribeCluster's `EndpointType` for brokers. Clients send no records to controllers.
+/// The `EndpointType` of brokers in DescribeCluster. Controller addresses are not replaced, because
+/// clients send no records to controllers.
 const BROKER_ENDPOINTS: i8 = 1;
 
 type Redirect<'a> = &'a mut dyn FnMut(BrokerId, &mut StrBytes, &mut i32);
 
-/// Returns the frame to send instead, without its length, if the response names a broker. `body`
-/// follows the correlation id.
+/// If the response names a broker, returns a frame with the proxy's addresses, without the length
+/// prefix. `body` is the response after its correlation id.
 pub(super) fn rewrite(
     request: &Pending,
     body: &Bytes,
@@ -49,7 +50,8 @@ pub(super) fn rewrite(
         Api::ShareFetch => node_endpoints!(ShareFetchRequest),
         Api::ShareAcknowledge => node_endpoints!(ShareAcknowledgeRequest),
         Api::Metadata => rewriter.edit::<MetadataRequest>(&|response, redirect| {
-            // The ids must be known before the client can use them on another connection.
+            // Learn the topic ids now, before the client can use them in a request on another
+            // connection.
             recorder.lock().learn_topics(response);
             for node in &mut response.brokers {
                 redirect(node.node_id, &mut node.host, &mut node.port);
@@ -98,7 +100,8 @@ impl Rewriter<'_> {
         let mut stranger = None;
         visit(&mut response, &mut |id, host, port| {
             match self.ports.get(&id.0) {
-                // An error, a field that this version lacks, or a fenced broker (ADR 41).
+                // No address to replace: the entry is an error, a field that this version lacks, or
+                // a fenced broker (ADR 41).
                 _ if host.is_empty() || *port == 0 => {}
                 Some(own) => {
                     (*host, *port, is_changed) = (self.host.to_string().into(), (*own).into(), true)

@@ -1,9 +1,10 @@
-//! Passes the frames of one connection.
+//! Forwards and records the frames of one client connection.
 //!
 //! ```text
 //! client ◄──► frames, recorded ◄──► the link, cut or slow ◄──► node
 //! ```
-//! The recording is on the client's side of the link, so its times are the client's.
+//! Frames are recorded on the client's side of the simulated network, so the recorded times are the
+//! times that the client sees.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -34,7 +35,8 @@ use super::{
 };
 use crate::{clock::Clock, history::Presence, link::Route, socket_owner::socket_owner};
 
-/// Above the default of `socket.request.max.bytes`, and above what clients accept by default.
+/// The largest frame that the proxy forwards. Above the default of `socket.request.max.bytes`, and
+/// above what clients accept by default.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 const PIPE_BYTES: usize = 256 << 10;
 const OWNERS_MAX: usize = 16;
@@ -50,13 +52,14 @@ pub(super) struct Shared {
     pub ports: BTreeMap<i32, u16>,
     pub recorder: Mutex<Recorder>,
     pub host: Ipv4Addr,
-    /// Ends the clients' TLS, if they use it.
+    /// Terminates the clients' TLS connections, if they use TLS.
     pub security: Arc<ListenerSecurity>,
     pub trap: Mutex<Option<Arc<Trap>>>,
     /// The first process of each container of the application, by the container's address.
     pub containers: watch::Sender<BTreeMap<IpAddr, u32>>,
-    /// The processes that connected last, which are the likeliest to connect again. The lock is
-    /// held during a search, so that a burst of connections does not start a thread for each.
+    /// The pids that connected most recently, which are searched first for the owner of a new
+    /// connection. The lock is held during a search, so that a burst of connections does not start
+    /// a thread for each.
     pub owners: tokio::sync::Mutex<VecDeque<u32>>,
     pub connections: TaskTracker,
     pub stop: CancellationToken,
@@ -71,11 +74,12 @@ struct Connection<'a> {
 struct State {
     session: Session,
     pending: VecDeque<Pending>,
-    /// Once the client has closed its side, it is not known to read any response.
+    /// Whether the client has closed its side. Later responses are not recorded, because the client
+    /// may never read them.
     is_closed: bool,
 }
 
-/// Returns when the node has closed the connection, or the client cannot be written to.
+/// Serves one client connection, until the node closes it or the client cannot be written to.
 pub(super) async fn serve(
     shared: &Arc<Shared>,
     node_id: BrokerId,
@@ -85,7 +89,8 @@ pub(super) async fn serve(
 ) {
     let _ = (client.set_nodelay(true), node.set_nodelay(true));
     let pid = owner(shared, &client).await;
-    // On the gateway of a compose network, every container of the host can connect.
+    // Refuse an unknown client: on the gateway address of a compose network, any container of the
+    // host can connect.
     if pid.is_none() && !shared.host.is_loopback() {
         return;
     }
@@ -123,7 +128,8 @@ pub(super) async fn serve(
         pending().await
     };
     tokio::select! {
-        // The client's close must be seen before a response that came too late for it.
+        // Poll the request side first, so that a response that arrives after the client's close is
+        // not recorded as received.
         biased;
         () = others => {}
         () = connection.responses(&mut responses, &mut to_client) => {}
@@ -168,7 +174,8 @@ impl Connection<'_> {
             if write_frame(node, &frame).await.is_err() {
                 break;
             }
-            // Nothing is awaited between the frame's last byte and this, so no response overtakes it.
+            // There is no await between writing the frame's last byte and recording the request, so
+            // its response cannot be processed first.
             let state = &mut *self.state.lock();
             let mut recorder = self.shared.recorder.lock();
             state
@@ -233,7 +240,8 @@ impl Connection<'_> {
         }
     }
 
-    /// Finds a response's request. The raw tokens after SaslHandshake v0 have none.
+    /// Returns the request that a response belongs to. `None` for the raw SASL tokens that follow
+    /// SaslHandshake v0, which have no correlation id.
     fn request_of(&self, frame: &Bytes) -> Option<Pending> {
         let correlation_id = i32::from_be_bytes(*frame.first_chunk()?);
         let pending = &mut self.state.lock().pending;
@@ -247,7 +255,8 @@ impl Connection<'_> {
         let state = &mut *self.state.lock();
         if !std::mem::replace(&mut state.is_closed, true) {
             let (mut recorder, now) = (self.shared.recorder.lock(), self.shared.clock.now());
-            // A client that closes a connection with a write in flight has given up on it.
+            // A close with a write in flight is not a clean close: the client has given up on that
+            // write.
             let has_write = state
                 .pending
                 .iter()
@@ -313,13 +322,15 @@ async fn owner(shared: &Arc<Shared>, client: &TcpStream) -> Option<u32> {
     let mut owners = shared.owners.lock().await;
     let recent = owners.clone();
     let search = move || {
-        // Read only if no recent process has the socket. The newest processes come first.
+        // `/proc` is listed lazily, only if no recent process has the socket. The newest processes
+        // are searched first.
         let all = std::iter::once(()).flat_map(|()| {
             let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
             let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
             Vec::from_iter(pids).into_iter().rev()
         });
-        // A read of `/proc/net/tcp` can miss a row while the table changes.
+        // Try three times, because a read of `/proc/net/tcp` can miss a row while the table
+        // changes.
         (0..3).find_map(|_| socket_owner(peer, local, recent.iter().copied().chain(all.clone())))
     };
     let pid = tokio::task::spawn_blocking(search).await.ok()??;

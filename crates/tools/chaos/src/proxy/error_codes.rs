@@ -44,7 +44,8 @@ pub(super) fn is_fencing(request: &Pending, body: &Bytes) -> bool {
     is_fencing
 }
 
-/// Returns the frame without its length, with `new` in place of `old`. `None` if it has no such code.
+/// Returns the response frame, without its length prefix, with the error code `old` replaced by
+/// `new`. `None` if the response does not have the code `old`.
 pub(super) fn replace(
     request: &Pending,
     body: &Bytes,

@@ -1,7 +1,8 @@
 //! Records the events of groups and transactions: joins, assignments, departures and failed commits.
 //!
 //! # Invariant
-//! These events explain a finding and never cause one, so a message that cannot be decoded is skipped.
+//! Group and transaction events only explain findings and never cause them, so a message that
+//! cannot be decoded is skipped.
 
 use bytes::{Buf, Bytes};
 use ottla_wire::{
@@ -84,7 +85,8 @@ impl Recorder {
             }
             _ => return None,
         };
-        // Every new member is asked to join again with an id (KIP-394).
+        // MEMBER_ID_REQUIRED is no error: every new member is asked to join again with its assigned
+        // id (KIP-394).
         if code == 0 || code == ErrorCode::MemberIdRequired.code() {
             return None;
         }
@@ -93,13 +95,15 @@ impl Recorder {
     }
 }
 
-/// `is_stopping` tells whether the client's instance has been asked to end.
+/// Describes a request that is an event of a group or transaction. `is_stopping` returns whether
+/// the client's instance has been asked to end.
 fn describe_request(
     request: &Pending,
     body: &Bytes,
     is_stopping: &dyn Fn() -> bool,
 ) -> Option<Description> {
-    // Only some clients give a reason (KIP-800).
+    // Only some clients send their reason for leaving a group (KIP-800), so it is guessed for the
+    // rest.
     let departure = |group: &str, reason: Option<&str>| {
         let reason = match reason {
             Some(reason) => reason,
@@ -108,7 +112,8 @@ fn describe_request(
         };
         Description(EventKind::Leave, format!("leaves group {group}: {reason}"))
     };
-    // A heartbeat joins with epoch 0, and leaves with a negative one (KIP-848).
+    // A heartbeat with member epoch 0 joins the group, and a heartbeat with a negative epoch leaves
+    // it (KIP-848).
     let membership_change = |group: &str, member_epoch: i32| match member_epoch {
         ..0 => Some(departure(group, None)),
         0 => Some(Description(

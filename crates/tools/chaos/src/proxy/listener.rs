@@ -1,7 +1,8 @@
 //! Accepts connections for one broker, and refuses them while the broker does.
 //!
-//! Clients back off differently after a refused connection and after one that was accepted and
-//! closed, so the proxy must stop listening before the first client tries.
+//! Clients treat a refused connection differently from a connection that is accepted and then
+//! closed. To look like the broker, the proxy must therefore stop listening as soon as the broker
+//! dies.
 
 use std::{
     io,
@@ -67,7 +68,7 @@ pub(super) struct Listener {
     node: BrokerId,
     address: String,
     route: Route,
-    /// Tells the probe that the node refused a client's connection.
+    /// Wakes `probe` when the node has refused a connection that was opened for a client.
     refused: Notify,
 }
 
@@ -92,7 +93,8 @@ impl Listener {
         tokio::join!(self.probe(sender), self.accept(port, is_up));
     }
 
-    /// Keeps an idle connection to the node, whose close reports the node's death.
+    /// Tracks whether the node is up, by keeping an idle connection to it. The connection closes
+    /// when the node dies.
     async fn probe(&self, is_up: watch::Sender<bool>) {
         loop {
             let connected = TcpStream::connect(&self.address).await;
@@ -122,7 +124,7 @@ impl Listener {
                         let (stop, serving) = (self.shared.stop.clone(), self.clone().serve(client));
                         self.shared.connections.spawn(stop.run_until_cancelled_owned(serving));
                     }
-                    // Such as too many open files.
+                    // Back off after an accept error, such as too many open files.
                     Err(_) => sleep(PROBE_PAUSE).await,
                 }
             }

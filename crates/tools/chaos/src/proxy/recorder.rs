@@ -15,9 +15,10 @@ use crate::{
     history::{BatchId, ClientIndex, History, Peer, Presence, Traffic},
 };
 
-/// Enough for about 15 million records without idempotence, or 2 million batches.
+/// The memory limit of the history. Enough for about 15 million records without idempotence, or 2
+/// million batches.
 const HISTORY_BYTES_MAX: usize = 256 << 20;
-/// An estimate for an entry of a map, with its names.
+/// The estimated memory of one map entry in the history, including the names in it.
 pub(super) const ENTRY_BYTES: usize = 512;
 const GAPS_MAX: usize = 8;
 
@@ -30,7 +31,8 @@ pub(super) struct Recorder {
     pub has_weak_acks: bool,
     /// The client and a hash of the topic and content of recently acknowledged records.
     pub recent_records: HashSet<(ClientIndex, u64)>,
-    /// Why a connection did not get as far as a Kafka frame.
+    /// Why some connection never sent a valid Kafka frame, for example because it used TLS.
+    /// Reported only if no client had any traffic.
     foreign_protocol: Option<String>,
     /// Each client's idempotent batches that have failed and were not acknowledged since.
     pub unresolved: BTreeMap<ClientIndex, BTreeSet<BatchId>>,
@@ -50,9 +52,10 @@ pub(super) struct Session {
     pub number: u64,
     pub node: BrokerId,
     pub pid: Option<u32>,
-    /// The client of its first request.
+    /// The client that sent the connection's first request.
     pub client: Option<ClientIndex>,
-    /// An incremental fetch names only the partitions whose offset has changed (KIP-227).
+    /// The latest fetch offset of each partition on this connection. It must be remembered, because
+    /// an incremental fetch names only the partitions whose offset has changed (KIP-227).
     pub fetch_offsets: BTreeMap<TopicPartition, i64>,
 }
 
@@ -67,12 +70,12 @@ pub(super) struct Pending {
     pub detail: Detail,
 }
 
-/// What is needed of a request to understand its response.
+/// The parts of a request that are needed to interpret its response.
 pub(super) enum Detail {
     None,
-    /// With the API key.
+    /// A request with this API key that the proxy could not parse.
     Unknown(i16),
-    /// Each batch, and its index in its partition's attempts.
+    /// For each partition, the batch and its index in the partition's list of attempts.
     Produce(BTreeMap<TopicPartition, (Bytes, usize)>),
     Fetch {
         offsets: Vec<(TopicPartition, i64)>,
@@ -80,11 +83,11 @@ pub(super) enum Detail {
         wait_ms: u64,
     },
     ShareFetch,
-    /// With the group, which the response lacks before version 8.
+    /// An OffsetFetch for this group. The response does not name the group before version 8.
     OffsetFetch(String),
     Join(String),
     ConsumerHeartbeat,
-    /// Of offsets or of a transaction.
+    /// A commit of offsets, or the end of a transaction.
     Commit,
 }
 
@@ -175,7 +178,8 @@ impl Recorder {
         }
     }
 
-    /// Counts a connection as closed. If it was its client's last one, that client is `afterwards`.
+    /// Counts a connection as closed. If it was the client's last connection, the client's presence
+    /// becomes `afterwards`.
     pub(super) fn disconnected(&mut self, session: &Session, afterwards: Presence) {
         if let Some(peer) = session
             .client
@@ -240,7 +244,7 @@ impl Recorder {
         traffic
     }
 
-    /// Places a record's timestamp on the run's axis.
+    /// Converts a Unix timestamp to the time since the run began, or 0 if it is earlier.
     pub(super) fn run_ms(&self, unix_ms: i64) -> RunMs {
         u64::try_from(unix_ms.saturating_sub(self.start_unix_ms)).unwrap_or(0)
     }

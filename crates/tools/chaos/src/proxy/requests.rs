@@ -1,4 +1,4 @@
-//! Records requests.
+//! Decodes the clients' requests, and records them in the history.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,8 @@ use crate::{
     history::{Actor, Attempt, BatchId, Commit, EventKind, Outcome, Peer, RecordId, record_ids},
 };
 
-/// `Ok(None)` if the request gets no response.
+/// The result of recording a request: what is needed to interpret its response, or `None` if the
+/// request gets no response.
 type Recorded = Result<Option<Detail>, String>;
 
 fn decode<R: Request>(request: &Pending, body: Bytes) -> Result<R, String> {
@@ -70,7 +71,8 @@ impl Recorder {
         Some(request)
     }
 
-    /// Records a frame that a trap held until its process had died.
+    /// Records a request that never reached the broker, because a trap held it until its process
+    /// was killed.
     pub(super) fn lost_request(&mut self, pid: Option<u32>, mut frame: BytesMut, sent_ms: RunMs) {
         if let Ok(header) = take_header(&mut frame) {
             let actor = Actor::Client(self.client(pid, header.client_id.unwrap_or_default()));
@@ -160,7 +162,8 @@ impl Recorder {
             let name = self.topic(&topic.name, topic.topic_id.as_u128())?;
             for data in topic.partition_data {
                 let bytes = data.records.unwrap_or_default();
-                // Brokers reject a request with several batches for one partition.
+                // Only the first batch matters, because brokers reject a request with several
+                // batches for one partition.
                 let Some(batch) = batches(&bytes).next() else {
                     continue;
                 };

@@ -23,10 +23,11 @@ use crate::{
     history::{Actor, Delivery, EventKind, Outcome, RecordId, Wait, extend, record_ids},
 };
 
-/// Shorter waits are not kept.
+/// A client's wait for a leader or a group is recorded only if it lasts at least this long.
 const WAIT_MS_MIN: u64 = 4_000;
 const COMMIT_WAIT_MS_MIN: u64 = 100;
-/// Bounds on the search for resends, which must not slow a fast producer down.
+/// Larger batches are not searched for repeated records, so that the search does not slow a fast
+/// producer down.
 const RESEND_BATCH_RECORDS_MAX: u64 = 100;
 const RECENT_RECORDS_MAX: usize = 100_000;
 
@@ -35,7 +36,8 @@ fn decode<R: Request>(request: &Pending, body: Bytes) -> Result<R::Response, Str
 }
 
 impl Recorder {
-    /// `body` follows the correlation id.
+    /// Records a response that was written to the client. `body` is the response after its
+    /// correlation id.
     pub(super) fn response(
         &mut self,
         session: &mut Session,
@@ -56,7 +58,7 @@ impl Recorder {
         }
     }
 
-    /// The connection closed before the client had the response.
+    /// Records that the connection closed before the client got the response to `request`.
     pub(super) fn unanswered(&mut self, session: &Session, request: &Pending, now: RunMs) {
         if self.is_full() {
             return;
@@ -169,8 +171,9 @@ impl Recorder {
         Ok(())
     }
 
-    /// An idempotent batch is known by its sequence. Its records matter only while the client has a
-    /// failed batch, which it may send again in another epoch.
+    /// Records the outcome of a produce attempt. An idempotent batch is identified by its sequence
+    /// number, so its record ids are kept only while the client has a failed batch, which it may
+    /// resend in a new producer epoch.
     fn settle(
         &mut self,
         partition: &TopicPartition,
@@ -243,7 +246,7 @@ impl Recorder {
         let is_read_committed =
             matches!(request.detail, Detail::Fetch { is_read_committed, .. } if is_read_committed);
         let mut delivery = None;
-        // The last batch may be cut off.
+        // Stop at the first incomplete batch: a Fetch response may end in the middle of a batch.
         for (header, _) in batches(row.records.as_deref().unwrap_or_default()).map_while(Result::ok)
         {
             let end = header.next_offset().get();

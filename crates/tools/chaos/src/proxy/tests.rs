@@ -52,7 +52,8 @@ async fn eventually<T, F: Future<Output = Option<T>>>(attempt: impl Fn() -> F) -
     timeout(Duration::from_secs(60), retries).await.unwrap()
 }
 
-/// Returns the client's and the node's end of a connection, and the proxy's idle one.
+/// Returns the client's and the node's end of a proxied connection, and the node's end of the
+/// proxy's idle probe connection.
 async fn connect(proxy: &Proxy, node: TcpSocket) -> (TcpStream, TcpStream, TcpStream) {
     let listener = node.listen(8).unwrap();
     let idle = listener.accept().await.unwrap().0;
@@ -108,7 +109,7 @@ fn acknowledgement(correlation_id: i32, leader_id: i32) -> Bytes {
 }
 
 #[tokio::test]
-async fn the_proxy_refuses_and_closes_when_the_node_does() {
+async fn the_proxy_refuses_and_closes_connections_when_the_node_does() {
     let (proxy, node) = start().await;
     until_refused(&proxy).await;
     let (mut client, node, idle) = connect(&proxy, node).await;
@@ -121,7 +122,7 @@ async fn the_proxy_refuses_and_closes_when_the_node_does() {
 async fn only_a_response_to_a_connected_client_is_an_acknowledgement() {
     let (proxy, node) = start().await;
     let (mut client, mut node, _idle) = connect(&proxy, node).await;
-    // The raw tokens of SaslHandshake v0.
+    // After SaslHandshake v0, the SASL tokens are sent as raw frames without a request header.
     pass(&mut client, &mut node, b"\0\0\0\x0c\0user\0secret").await;
     pass(&mut node, &mut client, b"\0\0\0\0").await;
     for (correlation_id, acks) in [(1, 0), (2, 1), (3, 1)] {
@@ -156,7 +157,7 @@ async fn only_a_response_to_a_connected_client_is_an_acknowledgement() {
 }
 
 #[tokio::test]
-async fn traffic_that_escapes_the_record_is_a_gap() {
+async fn traffic_that_the_proxy_cannot_record_makes_the_history_incomplete() {
     let (proxy, node) = start().await;
     let (mut client, mut node, _idle) = connect(&proxy, node).await;
     pass(&mut client, &mut node, &produce(1, 1)).await;

@@ -1,4 +1,5 @@
-//! Waits in the proxy for the request or response at which a fault of the application does most harm.
+//! A trap makes the proxy hold or alter one particular request or response, so that a fault hits
+//! the application at the moment when it does most harm.
 //!
 //! # Invariant
 //! A client sees only what a real cluster and network can cause: a request arrives late, or dies with
@@ -22,35 +23,37 @@ use super::{
 };
 use crate::fault::Moment;
 
-/// What a trap waits for.
+/// The request or response that a trap waits for, and what the trap does with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bait {
     /// Holds the next write.
     Write,
-    /// Holds all fetches back, and catches nothing.
+    /// Holds back all Fetch requests until the trap is released. This bait never triggers the trap.
     Fetches,
-    /// Holds the next request that moves a group forward, or for `AfterCommit` makes that final.
+    /// Holds the next request that advances a group's offsets. In a transaction, that is
+    /// TxnOffsetCommit for `BeforeCommit`, and EndTxn for `AfterCommit`.
     Commit(Moment),
-    /// Holds all writes back, and holds a commit that a process sends although one of its writes is held.
+    /// Holds back all writes, and triggers on a commit from a process that has a write held back.
     CommitAheadOfWrite,
     /// Closes the connection in place of one successful response of each API that writes or commits.
     LostAck,
-    /// Gives those responses the error of a timeout instead.
+    /// Replaces one successful response of each API that writes or commits with a retriable error.
     RetriableError,
     /// Makes the broker reject the next write inside, or outside, a transaction.
     Rejection { is_transactional: bool },
 }
 
-/// What becomes of the requests that a trap holds of the process that it has caught.
+/// Which of the held requests from the caught process are forwarded when a trap is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Release {
     All,
-    /// The process has died, and only the request that sprang the trap had left its machine.
+    /// Only the request that triggered the trap is forwarded, as if the process died before its
+    /// other requests left its machine.
     OnlyCaught,
     Nothing,
 }
 
-/// The first request or response that sprang a trap.
+/// The process and API of the request or response that triggered a trap.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Catch {
     pub pid: Option<u32>,
@@ -87,7 +90,7 @@ impl Trap {
         }
     }
 
-    /// Waits until the trap has sprung. Cancel-safe.
+    /// Waits until a request or response has triggered the trap. Cancel-safe.
     pub(crate) async fn sprung(&self) -> Option<Catch> {
         self.state
             .subscribe()
@@ -97,7 +100,7 @@ impl Trap {
             .catch
     }
 
-    /// Ends the trap. Only the first call counts.
+    /// Ends the trap, and forwards or drops the held requests. Only the first call has an effect.
     pub(crate) fn release(&self, release: Release) {
         self.state
             .send_modify(|state| _ = state.release.get_or_insert(release));
@@ -143,7 +146,8 @@ impl Trap {
                     && let Some(after) = bytes_after_first_batch(version, &body, is_transactional)
                     && self.spring(Catch { pid, api })
                 {
-                    // The batch fails its checksum, so the broker really stores nothing.
+                    // Flip a bit of the batch, so that it fails its checksum and the broker really
+                    // stores nothing.
                     let last = frame.len() - after - 1;
                     frame[last] ^= 1;
                 }
@@ -157,7 +161,8 @@ impl Trap {
             && self.released(pid).await == Release::Nothing)
     }
 
-    /// `body` follows the correlation id.
+    /// Decides whether to forward, replace or drop a response. `body` is the response after its
+    /// correlation id.
     pub(super) fn tamper(&self, request: &Pending, body: &Bytes, pid: Option<u32>) -> Tampering {
         let replaced = |old, new| {
             error_codes::replace(request, body, old, new)
@@ -188,7 +193,8 @@ impl Trap {
         }
     }
 
-    /// Returns whether this is the first catch.
+    /// Triggers the trap, unless it was already triggered or released. Returns whether this call
+    /// triggered it.
     fn spring(&self, catch: Catch) -> bool {
         self.state.send_if_modified(|state| {
             let is_first = state.catch.is_none() && state.release.is_none();
@@ -209,7 +215,8 @@ impl Trap {
     }
 }
 
-/// Automatic commits repeat an offset while nothing happens.
+/// Returns whether the commit advances some offset. An idle consumer's automatic commits repeat the
+/// same offsets, and are no useful target for a fault.
 fn advances(recorder: &Recorder, commit: &OffsetCommitRequest) -> bool {
     commit.topics.iter().any(|topic| {
         topic.partitions.iter().any(|row| {

@@ -1,4 +1,4 @@
-//! Injects a fault of the application at the request where it does most harm.
+//! Injects a fault into the application at the request where the fault does most harm.
 
 use std::time::Duration;
 
@@ -17,28 +17,31 @@ use crate::{
     proxy::{Bait, Catch, Release, SetTrap},
 };
 
-/// Longer than the clients' default interval of automatic commits, 5 s.
+/// How long to wait for a client's next commit. Longer than the default interval of automatic
+/// commits, 5 s.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(5_500);
-/// That default.
+/// The default of `auto.commit.interval.ms` in Kafka's clients.
 const AUTO_COMMIT_MS: u64 = 5_000;
-/// Writes are held back from this long after a commit, so that the next is due well within the limit.
+/// After a commit, wait this long before holding writes back, so that the next automatic commit
+/// comes well within `COMMIT_INTERVAL`.
 const WRITE_DELAY_AFTER_COMMIT: Duration = Duration::from_secs(1);
-/// How long before an expected commit a backlog is delivered.
+/// Fetches that were held back are released this long before the next commit is expected.
 const BACKLOG_LEAD: Duration = Duration::from_millis(150);
-/// Longer than the default commit interval of Kafka Streams, 30 s.
+/// The longest wait for a request that triggers a trap. Longer than the default commit interval of
+/// Kafka Streams, 30 s.
 const TRAP_LIMIT: Duration = Duration::from_secs(35);
-/// The time for the last request of a killed process to be served.
+/// How long to wait for the broker to handle the last request of a killed process.
 const LAST_REQUEST: Duration = Duration::from_millis(300);
 const POLL: Duration = Duration::from_millis(50);
 
 pub(super) enum Strike {
     Hit(Injected),
-    /// With the reason.
+    /// The fault could not be injected, for this reason.
     Missed(String),
 }
 
-/// Gives a kill or a freeze of the application its moment, if it has none. Such faults take each
-/// moment in turn. `earlier` has the faults so far.
+/// Chooses the [`Moment`] of a kill or freeze of the application, if it has none. Successive faults
+/// of one kind cycle through the moments; `earlier` has the faults so far.
 pub(super) fn choose_moment(fault: &mut Fault, earlier: &[Injected]) {
     const MOMENTS: [Moment; 3] = [
         Moment::BeforeCommit,
@@ -103,7 +106,8 @@ impl<'a> Aim<'a> {
         }
         sleep(LAST_REQUEST).await;
         engine.sleep(self.fault.duration).await;
-        // Until the application commits past the rejected write, a restart or a rebalance undoes the harm.
+        // Wait until the application commits past the rejected write. Before that, a restart or
+        // rebalance would redeliver the input and hide a lost output.
         if matches!(bait, Bait::Rejection { .. }) && self.has_committed() {
             drop(trap);
             drop(
@@ -130,7 +134,8 @@ impl<'a> Aim<'a> {
         let instances = self.engine.instances;
         let action = self.fault.kind.action;
         let caught = self.wait_for(moment).await;
-        // An application that has stopped committing is left as it is, for the final checks.
+        // Do not kill an application that has stopped committing: the restart would hide that from
+        // the final checks.
         if caught.is_none() && (self.has_committed() || engine.stop.is_cancelled()) {
             return Ok(missed());
         }
@@ -185,7 +190,8 @@ impl<'a> Aim<'a> {
         Ok(self.ended(injected, Some("the process had exited".to_owned())))
     }
 
-    /// The instance returns as a zombie: its group has gone on, and its held commit arrives late.
+    /// Freezes an instance and removes it from its group. It resumes as a zombie: the group has
+    /// rebalanced without it, and its held commit arrives late.
     async fn freeze(
         &self,
         index: usize,
@@ -246,7 +252,8 @@ impl<'a> Aim<'a> {
         if moment == Moment::AfterCommit {
             self.prepare_commit(in_use.has_acknowledgement).await;
         }
-        // If the application does not get there, the fault hits at its next commit.
+        // If the preferred request does not come in time, the fault hits at the application's next
+        // commit.
         let (preferred, moment) = match moment {
             Moment::BeforeWrite => (Some(Bait::Write), Moment::BeforeCommit),
             Moment::BeforeCommit => (None, moment),
@@ -268,8 +275,8 @@ impl<'a> Aim<'a> {
         .await
     }
 
-    /// Makes sure that the next commit covers work which is still under way. It first lets one commit
-    /// pass, because after an outage that may cover only what was done before.
+    /// Arranges that the next commit covers records that are still being processed. First lets one
+    /// commit pass, because the first commit after an outage may cover only finished work.
     async fn prepare_commit(&self, has_output: bool) {
         let commit = Bait::Commit(Moment::AfterCommit);
         if self.catch(commit, COMMIT_INTERVAL).await.is_none() {
@@ -282,8 +289,9 @@ impl<'a> Aim<'a> {
         }
     }
 
-    /// Holds the input back from a commit until just before a later one is due. An application that
-    /// commits on a timer is then busy with records whose side effects the proxy cannot see or delay.
+    /// Holds back all fetches from one commit until just before a later commit is due. An
+    /// application that commits on a timer then commits while it is still processing the backlog.
+    /// This exposes side effects that the proxy cannot see or delay.
     async fn build_backlog(&self) {
         let proxy = self.engine.proxy;
         let interval_ms = proxy
@@ -321,7 +329,8 @@ impl<'a> Aim<'a> {
         self.engine.instances.index_of(pid?)
     }
 
-    /// `when` ends the fault's description.
+    /// Prints the fault's description, followed by the suffix `when`, and returns the fault's entry
+    /// for the report.
     fn announce(&self, instance: Option<usize>, when: &str) -> Injected {
         let victim = instance.map_or("the application".to_owned(), |index| {
             format!("instance {}", index + 1)

@@ -1,11 +1,11 @@
-//! Follows a backlog that should shrink: shows its progress, and notices when it stands still.
+//! Tracks a backlog that should shrink: reports its progress, and notices when it stops shrinking.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
-/// With a longer estimate, the input is too fast for the application.
+/// If the estimated wait is longer than this, the progress line suggests less input.
 const LONG_WAIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Countdown {
@@ -24,7 +24,7 @@ struct Sample {
 }
 
 impl Countdown {
-    /// `patience` is the longest time without progress.
+    /// Starts with a backlog of `left`. `patience` is the longest time to wait without progress.
     pub(super) fn new(
         subject: &'static str,
         left: u64,
@@ -45,12 +45,13 @@ impl Countdown {
         self.lowest.left == 0
     }
 
-    /// Returns whether something is left, and the last progress is recent enough.
+    /// Returns whether to keep waiting: the backlog is not empty, and it has shrunk within
+    /// `patience`.
     pub(super) fn is_running(&self, now: Instant) -> bool {
         !self.is_done() && now - self.lowest.at < self.patience
     }
 
-    /// Takes the next count, and returns a line of progress every few seconds.
+    /// Records the current backlog. Every few seconds, returns a progress line to print.
     pub(super) fn update(&mut self, left: u64, now: Instant) -> Option<String> {
         if left < self.lowest.left {
             self.lowest = Sample { at: now, left };
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_backlog_gets_an_estimate_and_only_a_standstill_ends_the_wait() {
+    fn the_wait_goes_on_with_an_estimate_until_the_backlog_stops_shrinking() {
         let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
         let mut countdown = Countdown::new("lag", 1000, Duration::from_secs(60), began);

@@ -13,7 +13,8 @@ use crate::{
     schedule::Choice,
 };
 
-/// The faults that hit an instance. The other faults of an application are kinds of their own.
+/// The faults that hit an instance of the application. They are listed here because
+/// [`Choice::defaults`] aims `kill`, `stop` and `freeze` only at nodes.
 const INSTANCE_FAULTS: [&str; 5] = [
     "kill:app:before-write",
     "kill:app:before-commit",
@@ -61,7 +62,8 @@ impl Roles {
     }
 }
 
-/// Returns the properties that the requests and the logs show, as far as they apply to these clients.
+/// Returns the properties that are checked from the requests and the logs, except those that do not
+/// apply to the clients of this run.
 pub(super) fn of_clients(history: &History, observed: &Observed) -> Vec<Property> {
     let roles = Roles::of(history);
     let obstacle = if !observed.gaps.is_empty() {
@@ -109,7 +111,7 @@ pub(super) fn of_clients(history: &History, observed: &Observed) -> Vec<Property
     .collect()
 }
 
-/// Returns the properties of the cluster. The verdict must be decided.
+/// Returns the properties of the cluster. Call this after [`Outcome::decide`].
 pub(super) fn of_cluster(outcome: &Outcome) -> Vec<Property> {
     let has_recovered = outcome
         .faults

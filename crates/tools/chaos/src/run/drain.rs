@@ -25,10 +25,11 @@ use crate::{
 const POLL: Duration = Duration::from_millis(250);
 const SILENCE_LINE_INTERVAL: Duration = Duration::from_secs(10);
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
-/// The shortest time without progress that ends the faults.
+/// The groups must make no progress for at least this long before the run stops injecting faults.
 const STANDSTILL_MIN: Duration = Duration::from_secs(15);
 const FETCH_BYTES: i32 = 1 << 20;
-/// The number of groups whose lag the report shows, and of the names in a finding.
+/// The most groups whose lag the report shows, and the most clients or partitions that one finding
+/// names.
 const SHOWN_MAX: usize = 6;
 
 /// Records that a group has yet to consume.
@@ -39,8 +40,9 @@ struct Backlog {
     end: i64,
 }
 
-/// Waits until every client has worked since the last of `faults`, or has closed. If one has not in
-/// time, it records that and, unless it is allowed, returns `false`.
+/// Waits until every client has worked since the last of `faults`, or has closed. If a client does
+/// neither in time, records a `stuck` finding, and returns `false` unless the user allows that
+/// finding.
 pub(super) async fn wait_for_clients(engine: &Engine<'_>, faults: &[Injected]) -> bool {
     let Some(first) = faults.first() else {
         return true;
@@ -50,7 +52,7 @@ pub(super) async fn wait_for_clients(engine: &Engine<'_>, faults: &[Injected]) -
     let began = Instant::now();
     let mut shown_at = began;
     while !engine.has_found(FindingKind::Stuck) {
-        // An incomplete history cannot show a silence.
+        // If the history is incomplete, a client that looks silent may in fact be working.
         let silent = engine.proxy.inspect(|history| {
             history.gaps.is_empty().then(|| {
                 progress::silent_clients(history, &during, &|pid| engine.instances.process(pid))
@@ -80,7 +82,8 @@ pub(super) async fn wait_for_clients(engine: &Engine<'_>, faults: &[Injected]) -
     engine.plan.allows(FindingKind::Stuck)
 }
 
-/// Waits until the application exits by itself, as long as it writes or reads records.
+/// Waits until the application exits by itself. Records a `stuck` finding if it stops writing and
+/// reading records without exiting.
 pub(super) async fn wait_for_exit(engine: &Engine<'_>) {
     let patience = engine.plan.checks.patience;
     let began_ms = engine.clock.now();
@@ -106,7 +109,8 @@ pub(super) fn groups(engine: &Engine<'_>) -> Groups {
         .inspect(|history| progress::groups(history, &is_alive))
 }
 
-/// Returns the groups that have never committed, whose progress is taken from their deliveries.
+/// Returns the groups that have never committed. Their progress is measured by the records that
+/// were delivered to them.
 pub(super) fn uncommitted_groups(engine: &Engine<'_>) -> Vec<String> {
     let mut groups = groups(engine);
     groups.retain(|_, partitions| {
@@ -122,7 +126,7 @@ pub(super) fn has_commits(engine: &Engine<'_>) -> bool {
     groups(engine).len() > uncommitted_groups(engine).len()
 }
 
-/// Lists the ends of the topics that the groups consume or that are an input of the run.
+/// Returns the end offsets of the topics that the groups consume or that are an input of the run.
 pub(super) async fn input_ends(engine: &Engine<'_>) -> Result<Offsets> {
     let groups = groups(engine);
     let shares = share_offsets(engine).await?;
@@ -146,11 +150,13 @@ pub(super) async fn input_ends(engine: &Engine<'_>) -> Result<Offsets> {
     audit::ends(engine.admin, &Vec::from_iter(topics)).await
 }
 
-/// Call it when an aimed fault has waited for a request in vain, for the time `waited`. Records a
-/// finding and returns `true` if groups that committed often stand still although their input goes on.
+/// Call this after a fault of the application has waited in vain, for the time `waited`, for a
+/// request to hit. If groups that used to commit often make no progress although they have input,
+/// records a `stuck` finding and returns `true`.
 pub(super) async fn has_stopped_committing(engine: &Engine<'_>, waited: Duration) -> Result<bool> {
     let plan = engine.plan;
-    // With a finite input, a group that commits every so many records can rightly pause.
+    // Only endless input counts: with finite input, a group that commits every N records can
+    // legitimately stop committing.
     let has_input = plan.feeds.iter().any(|feed| feed.lines.is_none()) && !plan.checks.has_baseline;
     let interval_ms = engine.proxy.inspect(progress::commit_interval_ms);
     let commits_often =
@@ -177,7 +183,8 @@ pub(super) async fn has_stopped_committing(engine: &Engine<'_>, waited: Duration
     Ok(true)
 }
 
-/// Waits until the groups have reached `ends`, or have stood still for `patience`. Returns whether they have reached them.
+/// Waits until the groups have reached `ends`, or have made no progress for `patience`. Returns
+/// whether they have reached `ends`.
 pub(super) async fn wait_for_groups(
     engine: &Engine<'_>,
     ends: &Offsets,
@@ -264,7 +271,8 @@ async fn backlogs(engine: &Engine<'_>, ends: &Offsets) -> Result<Vec<Backlog>> {
     for share in share_offsets(engine).await? {
         all.push(backlog(&share.group, share.partition, share.position));
     }
-    // Every partition of a feed needs a reader, in a group or not.
+    // Every partition of a `--feed` topic must be read. If no group consumes it, measure its
+    // backlog by the deliveries to any client.
     for partition in ends.keys() {
         if engine
             .plan
@@ -327,7 +335,8 @@ async fn share_offsets(engine: &Engine<'_>) -> Result<Vec<Backlog>> {
     Ok(found)
 }
 
-/// A group need not commit past transaction markers and aborted records.
+/// Returns whether the backlog has a committed data record. A group need not commit past
+/// transaction markers and aborted records.
 async fn has_records(admin: &Admin, backlog: &Backlog) -> Result<bool> {
     let mut next = backlog.position;
     while next < backlog.end {
@@ -359,7 +368,8 @@ async fn has_records(admin: &Admin, backlog: &Backlog) -> Result<bool> {
     Ok(false)
 }
 
-/// Adds each group's lag to `samples` about once a second, as far as the leaders respond.
+/// Adds each group's lag to `samples` about once a second. Skips a sample if the leaders do not
+/// respond in time.
 pub(super) async fn track_lag(
     engine: &Engine<'_>,
     samples: &mut BTreeMap<String, Vec<(RunMs, u64)>>,

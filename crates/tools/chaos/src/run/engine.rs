@@ -21,17 +21,17 @@ pub(super) struct Engine<'a> {
     pub(super) cluster: &'a dyn Cluster,
     pub(super) proxy: &'a Proxy,
     pub(super) survey: &'a Survey,
-    /// Reaches the brokers without the proxy, as does `admin`.
+    /// A client configuration that bypasses the proxy. `admin` bypasses it too.
     pub(super) direct: &'a ClientConfig,
     pub(super) admin: &'a Admin,
     pub(super) instances: &'a Instances<'a>,
-    /// What was found of the application while it ran.
+    /// The findings about the application that were made while it ran.
     pub(super) findings: &'a RefCell<Vec<Finding>>,
     /// The number of faults that have begun.
     pub(super) begun: watch::Sender<usize>,
     pub(super) clock: Clock,
     pub(super) print: fn(&str),
-    /// Ends the faults early: on a signal, or when the application exits.
+    /// Cancelled to end the faults early: on a signal, or when the application exits.
     pub(super) stop: CancellationToken,
 }
 
@@ -40,7 +40,7 @@ impl Engine<'_> {
         (self.print)(line);
     }
 
-    /// Returns `false`, early, if the faults are to end.
+    /// Sleeps for `duration` and returns `true`. Returns `false` at once when `stop` is cancelled.
     pub(super) async fn sleep(&self, duration: Duration) -> bool {
         timeout(duration, self.stop.cancelled()).await.is_err()
     }
@@ -54,7 +54,7 @@ impl Engine<'_> {
         self.begun.send_modify(|count| *count += 1);
     }
 
-    /// Records a finding, or counts it if there is one of its kind.
+    /// Records a finding. If there already is a finding of this kind, only increments its count.
     pub(super) fn find(&self, kind: FindingKind, description: String) {
         let mut findings = self.findings.borrow_mut();
         match findings.iter_mut().find(|found| found.kind == kind) {
@@ -63,7 +63,7 @@ impl Engine<'_> {
         }
     }
 
-    /// Returns whether there is such a finding, and the user has not allowed it.
+    /// Returns whether there is a finding of this kind, and the user has not allowed the kind.
     pub(super) fn has_failed(&self, kind: FindingKind) -> bool {
         self.has_found(kind) && !self.plan.allows(kind)
     }

@@ -1,4 +1,5 @@
-//! Waits for a healthy cluster, and reads the facts that its promises depend on.
+//! Waits for a healthy cluster, and reads the replication settings that decide which faults it
+//! promises to survive.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,13 +17,14 @@ const FLUSH: &str = "flush.messages";
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
 pub(super) enum Unhealthy {
-    /// With the exit status and the last errors of the node's log.
+    /// This node has exited. The text has its exit status and the last errors of its log.
     Exited(BrokerId, String),
     /// What was still wrong when the time was up.
     Problems(String),
 }
 
-/// Waits until every node runs and is healthy. The outer error is a failure to ask the cluster.
+/// Waits until every node runs and is healthy. The outer error means that a node's state could not
+/// be queried.
 pub(super) async fn wait(
     cluster: &dyn Cluster,
     admin: &Admin,
@@ -55,8 +57,8 @@ pub(super) async fn wait(
     }
 }
 
-/// Reads the facts of a cluster that was just found healthy. A config that cannot be read counts
-/// as its riskier value.
+/// Reads the quorum size and the topics' durability settings from a cluster that was just found
+/// healthy. A config that cannot be read counts as its riskier value.
 pub(super) async fn facts(admin: &Admin, health: &Health) -> Result<Facts> {
     let mut copies: BTreeMap<&str, usize> = BTreeMap::new();
     for partition in &health.partitions {

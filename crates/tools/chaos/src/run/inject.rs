@@ -1,8 +1,9 @@
-//! Injects the faults of one round: aims each, begins it, probes it, holds it and undoes it.
+//! Injects the faults of one round. For each fault it chooses the nodes, begins the fault, probes
+//! for evidence of its effect, holds it for its duration, and undoes it.
 //!
 //! # Invariants
 //! * A fault is undone even if beginning it failed, or the run is ending.
-//! * A round's faults begin in order, each once the previous one has been probed.
+//! * A round's faults begin in order, each after the previous fault has been probed.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -21,12 +22,13 @@ use crate::{
     outcome::{Injected, Progress},
 };
 
-/// How long a role may be vacant while no fault is in effect, before its fault gives up.
+/// How long a fault waits for some node to have its target role, such as leader, while no other
+/// fault is in effect.
 const RESOLVE_LIMIT: Duration = Duration::from_secs(20);
 /// A probe that gets no response for this long shows that the node is out of reach.
 const PROBE_LIMIT: Duration = Duration::from_secs(1);
-/// From this duration on, a fault that expects fencing lasts until that is seen (guarantee
-/// `fast-failover`).
+/// A fault that should get its broker fenced and lasts at least this long is held until the fencing
+/// is observed (guarantee `fast-failover`).
 const FENCED_AFTER: Duration = Duration::from_secs(4);
 const FENCING_LIMIT: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
@@ -34,11 +36,13 @@ const POLL: Duration = Duration::from_millis(100);
 /// A round in progress.
 struct Injection<'a> {
     engine: &'a Engine<'a>,
-    /// Whether a fault on one broker must get it fenced: it is alone, and a quorum remains.
+    /// Whether the controller can be expected to fence a faulty broker: the round has only one
+    /// fault, and the quorum survives it.
     can_fence: bool,
-    /// Set if the cluster must take writes during the round's only fault.
+    /// The topic for probe writes. Set if the cluster must accept writes during the round's only
+    /// fault.
     probe_topic: Option<&'a ProbeTopic>,
-    /// Held by the fault that is beginning. Its waiters are served in order.
+    /// Held while a fault begins. The mutex is fair, so the round's faults begin in order.
     turn: tokio::sync::Mutex<()>,
     occupied: Mutex<BTreeSet<(Resource, BrokerId)>>,
     injected: Mutex<Vec<Injected>>,
@@ -48,7 +52,8 @@ struct Injection<'a> {
 #[derive(Default)]
 struct Seen {
     evidence: Option<String>,
-    /// `None` unless the fault had to get its node fenced.
+    /// Whether the controller fenced the node. `None` if the fault was not expected to get it
+    /// fenced.
     is_fenced: Option<bool>,
     progress: Option<Progress>,
 }
@@ -74,7 +79,7 @@ pub(super) async fn round(
     (injected, results.into_iter().collect())
 }
 
-/// Returns what `fault` occupies on `nodes`.
+/// Returns the resources that `fault` occupies on each of `nodes`.
 fn claims(fault: &Fault, nodes: &[BrokerId]) -> impl Iterator<Item = (Resource, BrokerId)> {
     let resources = fault.kind.resources.iter();
     resources.flat_map(|resource| nodes.iter().map(|node| (*resource, *node)))
@@ -115,7 +120,7 @@ impl Injection<'_> {
                 }
                 is_due.cancel();
             };
-            // A run that ends early has not checked the progress.
+            // If the run ends early, the probe writes are abandoned and give no result.
             let writes = self
                 .probe_topic
                 .map(|topic| engine.stop.run_until_cancelled(topic.write_until(&is_due)));
@@ -159,7 +164,8 @@ impl Injection<'_> {
         all.context(format_args!("{name} {target}"))
     }
 
-    /// Chooses and occupies the nodes, and describes them. Returns `None` if the run is ending.
+    /// Chooses the fault's nodes, marks their resources as occupied, and returns the nodes with a
+    /// description. Returns `None` if the run is ending.
     async fn aim(&self, fault: &Fault) -> Result<Option<(Vec<BrokerId>, String)>> {
         let engine = self.engine;
         let all = engine.cluster.nodes().iter().map(|node| node.id);
@@ -174,7 +180,8 @@ impl Injection<'_> {
                     .await
                     .map(|(node, role)| (vec![node], format!("node {node} ({role})"))),
             };
-            // If another fault occupies the node, its role is about to move, or that fault to end.
+            // If another fault occupies the chosen node, keep trying: either the role moves to
+            // another node, or the other fault ends.
             if let Some((nodes, target)) = found {
                 let mut occupied = self.occupied.lock();
                 if !claims(fault, &nodes).any(|claim| occupied.contains(&claim)) {
@@ -222,7 +229,8 @@ impl Injection<'_> {
         }
     }
 
-    /// Keeps a stutter going until `is_over`. Other faults last by themselves.
+    /// For a `stutter` fault, freezes and resumes the node in turn until `is_over`. Does nothing
+    /// for other faults.
     async fn sustain(&self, fault: &Fault, node: BrokerId, is_over: &CancellationToken) -> Result {
         if fault.kind.action != Action::Stutter {
             return Ok(());
@@ -271,7 +279,8 @@ impl Injection<'_> {
         between_nodes
     }
 
-    /// Connects the client for the probe of a fault that leaves the process alive.
+    /// Connects the admin client with which `probe` checks a freeze, partition or delay. Returns
+    /// `None` for other faults.
     async fn prober(&self, fault: &Fault, node: BrokerId) -> Option<Admin> {
         let engine = self.engine;
         let address = match fault.kind.action {
@@ -293,7 +302,7 @@ impl Injection<'_> {
         Some(admin)
     }
 
-    /// Returns what shows that the fault is in effect.
+    /// Returns evidence that the fault is in effect, or `None` if there is none.
     async fn probe(
         &self,
         fault: &Fault,
@@ -319,7 +328,8 @@ impl Injection<'_> {
         if engine.address(nodes[0]).is_none() {
             return Some("it was applied; the node has no client listener to probe".to_owned());
         }
-        // A dry run changes nothing, but passes through the quorum, so it needs the node's links.
+        // Probe with a validate-only config change. It changes nothing, but the node forwards it to
+        // the controller, so it needs the network between the nodes.
         let change = [("log.cleaner.backoff.ms".to_owned(), ConfigChange::Delete)].into();
         let prober = prober?;
         let resource = ConfigResource::Broker(nodes[0]);
@@ -349,7 +359,8 @@ impl Injection<'_> {
         self.can_fence && has_witness && is_one_broker && is_long
     }
 
-    /// Returns `None` if the run ended first.
+    /// Returns whether the controller fences `node` within `FENCING_LIMIT`, or `None` if the run
+    /// ends first.
     async fn wait_until_fenced(&self, node: BrokerId, since: RunMs) -> Option<bool> {
         let deadline = Instant::now() + FENCING_LIMIT;
         while !self.engine.survey.saw_fenced(node, since) {

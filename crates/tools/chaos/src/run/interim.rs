@@ -1,11 +1,13 @@
 //! Checks an application between two rounds, so that a run ends at its first certain failure.
 //!
-//! A repeated or overtaken output is certain as soon as it is committed. A missing one may only be
-//! late, so it ends the run only if all of this holds:
+//! A repeated or reordered output is a certain failure as soon as it is committed. A missing output
+//! may only be late, so it ends the run only if all of this holds:
 //!
-//! * Every group has committed past its input, so no restart brings that back.
-//! * The faults have paused, and the inputs from that pause have all got their outputs.
-//! * The application did not write it on SIGTERM either.
+//! * Every group has committed past the input record, so no restart would process that record
+//!   again.
+//! * The faults have been paused, and all inputs from the first half of the pause have their
+//!   outputs.
+//! * The application did not write the missing output when it got SIGTERM either.
 
 use std::{fs, time::Duration};
 
@@ -21,15 +23,18 @@ use crate::{
 };
 
 const POLL: Duration = Duration::from_millis(250);
-/// The pause for an output that later ones have overtaken. It is longer than the wait at the end of a run.
+/// How long to pause the faults for a missing output when later inputs have their outputs. Longer
+/// than the wait for outputs at the end of a run.
 const PAUSE: Duration = Duration::from_secs(12);
-/// A pause is announced after this time. Concurrent work overtakes for less.
+/// A pause is announced to the user only after this time. With concurrent processing, shorter waits
+/// for an output are normal.
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(2);
-/// Once the pauses have taken this long together, late outputs count as normal for the application.
+/// Once all pauses together have taken this long, late outputs count as normal for the application,
+/// and the faults are no longer paused.
 const PAUSES_MAX: Duration = Duration::from_secs(20);
 /// A write with acks=0 that is younger than this may still be on its way.
 const IN_FLIGHT_MS: u64 = 1_000;
-/// Reading the logs again takes at most one part in this many of the run's time.
+/// Limits the rereading of the logs to one part in this many of the run's time.
 const REREAD_PARTS: u32 = 10;
 
 pub(super) struct InterimCheck<'a> {
@@ -62,7 +67,8 @@ impl<'a> InterimCheck<'a> {
             return Ok(true);
         }
         for audit in audits {
-            // The final check reports a topic that cannot be read.
+            // A read error is ignored here, because the final check reads the topic again and
+            // reports the error.
             if audit.catch_up(source).await.is_err() {
                 continue;
             }
@@ -78,7 +84,8 @@ impl<'a> InterimCheck<'a> {
         Ok(false)
     }
 
-    /// A denied warning can disappear with more evidence, so only the final check judges it.
+    /// Returns whether a finding fails the run for certain. A warning that `--deny` turns into a
+    /// failure does not, because more evidence can make it disappear.
     fn is_certain(&self, finding: &Finding) -> bool {
         let severity = self.engine.plan.policy().get(&finding.kind).copied();
         finding.severity == Severity::Failure && severity.is_none_or(|set| set == Severity::Failure)
@@ -103,7 +110,8 @@ impl<'a> InterimCheck<'a> {
         findings.any(|finding| self.is_certain(finding) && finding.at_ms < settled_ms)
     }
 
-    /// Pauses the faults while an output is overtaken, and tells the audit if it is lost.
+    /// Pauses the faults while an input has no output although later inputs do. If the output
+    /// proves to be lost, sets the audit's `lost_below`.
     async fn wait_for_late_outputs(
         &mut self,
         audit: &mut Audit<'_>,
@@ -149,7 +157,8 @@ impl<'a> InterimCheck<'a> {
         engine.instances.start_all().await
     }
 
-    /// An application with files or further topics may have a queue there, and gets the whole drain timeout.
+    /// Returns how long to wait for a late output. An application that has state files or writes to
+    /// further topics may queue records there, so it gets the whole drain timeout.
     fn pause(&self, outputs: &[String]) -> Duration {
         let files = fs::read_dir(self.engine.instances.state).map_or(0, Iterator::count);
         let has_further_topic = self.engine.proxy.inspect(|history| {

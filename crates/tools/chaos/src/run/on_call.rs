@@ -12,14 +12,15 @@ use crate::{
     scenario,
 };
 
-/// Receives the end of a call, or why it failed.
+/// Receives the result of a call when the call has completed.
 type Reply = oneshot::Sender<Result>;
 
 /// A request of the user's tests.
 pub enum Call {
     /// Begins one line of a scenario. The reply comes when its faults are in effect.
     Begin(String, Reply),
-    /// Ends those faults, if they still last. The reply comes when the cluster has recovered.
+    /// Ends the faults of the last `Begin`, if they still last. The reply comes when the cluster
+    /// has recovered.
     Heal(Reply),
     /// Ends the run, so that it is judged.
     Finish,
@@ -27,7 +28,7 @@ pub enum Call {
 
 /// The connection between a run and the user's tests.
 pub struct Service {
-    /// Gets the clients' environment variables once the cluster is ready.
+    /// Called with the environment variables for clients once the cluster is ready.
     pub on_ready: Box<OnReady>,
     pub calls: Mutex<mpsc::Receiver<Call>>,
 }
@@ -88,7 +89,8 @@ fn parse(engine: &Engine<'_>, line: &str) -> Result<Round> {
     }
 }
 
-/// Plays a round until it ends or the next call comes, which it returns too.
+/// Plays a round until it ends or the next call arrives. Returns the round's result, and that call
+/// if there was one.
 async fn play(
     engine: &Engine<'_>,
     round: &Round,

@@ -1,4 +1,4 @@
-//! What a run is asked to do, and whether it may.
+//! The plan of a run, and the checks that refuse unsafe or unsupported faults.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -24,9 +24,10 @@ use crate::{
 pub struct Plan {
     pub nodes: Nodes,
     pub faults: Faults,
-    /// `None` runs the built-in workload, unless the faults come on call.
+    /// The application under test. `None` runs the built-in workload, unless the faults are
+    /// [`Faults::OnCall`].
     pub command: Option<Command>,
-    /// Created unless they exist, and never deleted.
+    /// Topics that the run creates unless they exist. It never deletes them.
     pub topics: Vec<NewTopic>,
     /// Allows faults that the cluster does not promise to survive.
     pub is_unsafe: bool,
@@ -35,7 +36,8 @@ pub struct Plan {
     /// A shell command that runs first, and removes what an earlier run has left outside the cluster.
     pub reset: Option<String>,
     pub registry: Option<Registry>,
-    /// What the application uses to connect. Only new nodes offer more than plaintext.
+    /// The security protocol with which the application connects. Only nodes that the run starts
+    /// itself support more than plaintext.
     pub protocol: SecurityProtocol,
 }
 
@@ -46,7 +48,7 @@ pub enum Nodes {
     Processes {
         binary: PathBuf,
         overrides: Vec<(String, String)>,
-        /// The number of log directories of each.
+        /// The number of log directories of each node.
         log_dirs: u8,
     },
     /// A running cluster with the user's data.
@@ -54,7 +56,8 @@ pub enum Nodes {
         file: PathBuf,
         project: Option<String>,
     },
-    /// The cluster of a test. It gets a harsh schedule.
+    /// A cluster that an external test rig runs. Its schedule may overlap more faults than the
+    /// cluster promises to survive.
     Rig(Rig),
 }
 
@@ -72,12 +75,12 @@ impl Nodes {
 #[derive(Clone)]
 pub enum Faults {
     Seeded {
-        /// `None` draws one.
+        /// The seed of the schedule. `None` picks a random seed.
         seed: Option<u64>,
-        /// Empty for all that the cluster supports.
+        /// The faults to choose from. Empty means all faults that the cluster supports.
         choices: Vec<Choice>,
         hold: Option<Duration>,
-        /// No round starts later than this after the first traffic.
+        /// No round starts later than this long after the clients' first traffic.
         duration: Duration,
     },
     /// The rounds, each with its line number.
@@ -104,18 +107,19 @@ pub struct Checks {
 /// The schema registry that the application uses.
 #[derive(Clone)]
 pub enum Registry {
-    /// That of the new nodes.
+    /// The schema registry of the nodes that the run starts.
     Own,
-    /// With comma-separated URLs.
+    /// An existing schema registry, at these comma-separated URLs.
     At(String),
 }
 
-/// An estimate of the time that a fault of the application waits for its moment and for the restart.
+/// The estimated time that a fault of the application waits for the request to hit and for the
+/// restart afterwards.
 const AIMING_TIME: Duration = Duration::from_secs(20);
 
 /// The rounds that are still to come.
 pub(super) struct Rounds {
-    /// `None` unless the run tests an application with the default faults.
+    /// The fixed first rounds. `None` unless the run tests an application with the default faults.
     opening: Option<Opening>,
     rest: Box<dyn Iterator<Item = Round>>,
 }
@@ -130,7 +134,8 @@ impl Rounds {
         opening.deal(in_use).or_else(|| self.rest.find(suits))
     }
 
-    /// Returns whether an opening round applies and has not been played.
+    /// Returns whether one of the fixed first rounds applies to the clients and has not been played
+    /// yet.
     pub(super) fn is_opening(&self, in_use: &InUse) -> bool {
         self.opening
             .as_ref()
@@ -146,7 +151,7 @@ impl Rounds {
 }
 
 impl Plan {
-    /// Refuses faults that are unsafe by the arguments alone.
+    /// Fails if the command-line arguments alone show that a fault is unsafe or impossible.
     pub fn check(&self) -> Result {
         let overrides = match &self.nodes {
             Nodes::Processes { overrides, .. } => &overrides[..],
@@ -177,7 +182,8 @@ impl Plan {
         !checks.expectations.is_empty() || checks.has_baseline || checks.command.is_some()
     }
 
-    /// Returns the user's policy, with what follows from the checks.
+    /// Returns the severities of findings: the user's policy, on top of the defaults that follow
+    /// from the configured checks.
     pub(super) fn policy(&self) -> Policy {
         let mut policy = Policy::new();
         let rules = &self.checks.expectations;
@@ -191,7 +197,8 @@ impl Plan {
         if !rules.is_empty() && rules.iter().all(|rule| !rule.is_ordered) {
             policy.insert(FindingKind::Reordered, Severity::Note);
         }
-        // These only suggest a wrong result, and a check of the result knows better.
+        // These findings only suggest a wrong result. If the result is checked directly, they are
+        // reduced to notes.
         if self.checks_results() || self.is_built_in() {
             let suspicions = [
                 FindingKind::Abandoned,
@@ -204,7 +211,8 @@ impl Plan {
         policy
     }
 
-    /// Returns the topics to create, those with the user's partition count first.
+    /// Returns the topics to create. The topics of `--topic` come first, so that their partition
+    /// counts take precedence.
     pub(super) fn all_topics(&self) -> impl Iterator<Item = NewTopic> {
         let ruled = self
             .checks
@@ -239,7 +247,8 @@ impl Plan {
         matches!(self.nodes, Nodes::Compose { .. })
     }
 
-    /// Returns the faults that the user has named, each with where that was.
+    /// Returns the faults that the user has named, each with its origin for error messages, such as
+    /// "line 3".
     fn named(&self) -> Vec<(String, Round)> {
         match &self.faults {
             Faults::Seeded { choices, .. } => choices
@@ -267,7 +276,7 @@ impl Plan {
         self.refuse(|round| self.obstacle(round, cluster))
     }
 
-    /// Says why a round cannot be injected.
+    /// Returns the reason why a round cannot be injected, or `None` if it can.
     pub(super) fn obstacle(&self, round: &Round, cluster: &dyn Cluster) -> Option<String> {
         let is_known = |id| cluster.nodes().iter().any(|node| node.id == id);
         round.faults.iter().find_map(|fault| match fault.target {
@@ -283,7 +292,8 @@ impl Plan {
         refusal.map_or(Ok(()), |refusal| Err(ChaosError(refusal)))
     }
 
-    /// Returns the seed, if there is one, and the schedule. Adds to `notes` which kinds it lacks.
+    /// Returns the seed, if there is one, and the schedule. Adds a note for each kind of fault that
+    /// is left out because the cluster does not support it.
     pub(super) fn rounds(
         &self,
         cluster: &dyn Cluster,
@@ -342,7 +352,8 @@ impl Plan {
         )
     }
 
-    /// Returns the length of the run without its recoveries.
+    /// Returns the planned length of the run, not counting the time that the cluster needs to
+    /// recover.
     pub(super) fn duration(&self) -> Duration {
         match &self.faults {
             Faults::Seeded { duration, hold, .. } => *duration + hold.unwrap_or_default(),
@@ -369,7 +380,7 @@ impl Plan {
     }
 }
 
-/// Says why `cluster` cannot inject this kind.
+/// Returns the reason why `cluster` cannot inject this kind of fault, or `None` if it can.
 fn obstacle(kind: &Kind, cluster: &dyn Cluster) -> Option<String> {
     match kind.action {
         Action::Halt(Halt::PowerLoss) if !cluster.supports_disk_faults() => {

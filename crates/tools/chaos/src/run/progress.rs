@@ -1,11 +1,12 @@
 //! Checks that a cluster takes writes while one of its nodes has a fault (guarantee
 //! `majority-stays-writable`).
 //!
-//! The writes go to a topic of their own and past the proxy, so they say nothing of the application.
+//! The probe writes go to a topic of their own and bypass the proxy, so they do not affect the
+//! diagnosis of the application.
 //!
 //! # Invariant
-//! The fault lasts until every write has been acknowledged or has waited too long. A write that only
-//! the end of the fault sets free never counts.
+//! The fault lasts until every probe write has been acknowledged or has timed out. So a write that
+//! succeeds only because the fault has ended never counts.
 
 use std::time::Duration;
 
@@ -24,19 +25,21 @@ use crate::{
     outcome::Progress,
 };
 
-/// The time within which the cluster promises to take writes. A shorter fault cannot show that.
+/// The cluster promises to accept writes again within this time. A shorter fault cannot test that
+/// promise.
 const PROMISED: Duration = Duration::from_secs(5);
-/// A write fails the check after this many session timeouts, and three times the promised time at
-/// least, which leaves room for a loaded machine.
+/// A probe write fails after this many broker session timeouts, but not before three times
+/// `PROMISED`, which allows for a loaded machine.
 const LIMIT_SESSIONS: u32 = 6;
 const SESSION: &str = "broker.session.timeout.ms";
 const PAUSE: Duration = Duration::from_millis(200);
 const REPLICAS: usize = 3;
-/// The feature and its first level at which a cluster demotes nodes.
+/// The check needs `LEVEL_MIN` of this feature, the first level at which a cluster demotes nodes.
 const FEATURE: &str = "ottla.version";
 const LEVEL_MIN: i16 = 2;
 
-/// A new topic, so that each broker leads one partition, and a producer that has written to all.
+/// The topic and producer for probe writes. The topic is created for each fault, so that each
+/// broker leads one of its partitions.
 pub(super) struct ProbeTopic {
     name: String,
     partitions: i32,
@@ -57,7 +60,8 @@ pub(super) fn applies(round: &Round, health: &Health) -> bool {
 }
 
 impl ProbeTopic {
-    /// Prepares the check on a cluster that was just found healthy. The error says why there is none.
+    /// Creates the probe topic on a cluster that was just found healthy, and writes to each
+    /// partition once. The error says why the check cannot be done.
     pub(super) async fn create(engine: &Engine<'_>, health: &Health) -> Result<ProbeTopic> {
         let mut limit = 3 * PROMISED;
         for broker in health.brokers.keys() {
@@ -67,7 +71,8 @@ impl ProbeTopic {
             request_timeout: PROMISED,
             ..engine.direct.clone()
         });
-        // A producer id would come from the controller, and a repeat does no harm here.
+        // Without idempotence the producer needs no producer id from the controller, and a
+        // duplicate probe does no harm.
         config.idempotent = false;
         config.create_missing_topics = false;
         let probe = ProbeTopic {
@@ -106,7 +111,8 @@ impl ProbeTopic {
         }
     }
 
-    /// Returns `None` if a write waited beyond the limit.
+    /// Writes to one partition until `ended`, and returns the longest wait for an acknowledgement.
+    /// `None` if a write timed out.
     async fn longest_wait(&self, partition: i32, ended: &CancellationToken) -> Option<Duration> {
         let mut longest = Duration::ZERO;
         loop {
@@ -142,7 +148,8 @@ impl ProbeTopic {
     }
 }
 
-/// Fails if the broker's level has no demotions.
+/// Returns the broker's session timeout. Fails if the cluster's feature level is too low for nodes
+/// to be demoted.
 async fn session_timeout(engine: &Engine<'_>, broker: BrokerId) -> Result<Duration> {
     let step = format!("read the settings of node {broker}");
     let versions = engine.admin.broker_versions(broker).await.context(&step)?;
@@ -168,7 +175,7 @@ mod tests {
     use crate::{fault::KINDS, scenario};
 
     #[test]
-    fn only_one_long_fault_of_one_node_among_three_is_checked() {
+    fn writes_are_probed_only_during_a_single_long_fault_on_one_of_at_least_three_nodes() {
         for (line, nodes, is_checked) in [
             ("hung-disk 1 for 5s", 3, true),
             ("block-in controller for 9s", 3, true),

@@ -1,5 +1,5 @@
-//! Plays the schedule: each round starts on a healthy cluster, if it is safe there, and the cluster
-//! must recover from it.
+//! Plays the schedule. Each round starts on a healthy cluster, only if its faults are safe for that
+//! cluster, and the cluster must recover after the round.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,12 +25,13 @@ use crate::{
 /// The time from the end of a round until the cluster must be healthy (guarantee
 /// `recovery-after-faults`).
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
-/// A demoted node returns after a healthy period, which doubles with each relapse (guarantee
-/// `slow-nodes-demoted`).
+/// A demoted node is restored after it has been healthy for this long. The period doubles each time
+/// that the node is demoted again (guarantee `slow-nodes-demoted`).
 const HEALTHY_PERIOD_MIN: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: usize = 6;
 const TRAFFIC_LIMIT: Duration = Duration::from_secs(60);
-/// A run of this length plays all its opening rounds, however slowly the application restarts.
+/// A run that is planned for at least this long plays all its fixed opening rounds, however slowly
+/// the application restarts.
 const WHOLE_OPENING_FROM: Duration = Duration::from_secs(60);
 const TRAFFIC_POLL: Duration = Duration::from_millis(50);
 /// The time without faults at the end, in which clients notice the recovery.
@@ -38,9 +39,9 @@ const SETTLE: Duration = Duration::from_secs(1);
 
 /// How a round went.
 pub(super) enum Played {
-    /// With the number of its faults that began. The cluster is healthy again.
+    /// The cluster is healthy again. The number counts the round's faults that began.
     Recovered(usize),
-    /// With the reason why it was not injected.
+    /// The round was not injected, for this reason.
     Refused(String),
     /// The cluster or the application has failed, so further faults would only hide the cause.
     Failed,
@@ -98,7 +99,7 @@ impl Engine<'_> {
                 Played::Refused(reason) => {
                     let skipped = format!("`{round}` was not injected: {reason}");
                     self.progress(&skipped);
-                    // A run cannot pass without a fault that the user named.
+                    // A run cannot pass if a fault that the user asked for was not injected.
                     match &self.plan.faults {
                         Faults::Seeded { choices, .. } if choices.is_empty() => {
                             outcome.notes.push(skipped)
@@ -121,7 +122,7 @@ impl Engine<'_> {
         Ok(self.recover(outcome).await?.is_some())
     }
 
-    /// Plays one round, without its wait.
+    /// Plays one round. The caller has already waited for `round.wait`.
     pub(super) async fn play_round(&self, round: &Round, outcome: &mut Outcome) -> Result<Played> {
         let Some(health) = self.recover(outcome).await? else {
             return Ok(Played::Unhealthy);
@@ -135,7 +136,8 @@ impl Engine<'_> {
         }
         let mut probe = None;
         let (injected, result) = if let Some(fault) = round.application_fault() {
-            // A restart would cure an application that an earlier fault has broken.
+            // First check that the application has recovered from the earlier faults, because this
+            // fault's restart would hide a hang.
             if self.plan.command.is_some() && !drain::wait_for_clients(self, &outcome.faults).await
             {
                 return Ok(Played::Failed);
@@ -187,7 +189,8 @@ impl Engine<'_> {
         result.map(|()| Played::Recovered(count))
     }
 
-    /// Prepares to check the progress during the round, if the cluster promises any.
+    /// Creates the topic for probe writes, if the cluster promises to accept writes during the
+    /// round.
     async fn probe_topic(
         &self,
         round: &Round,
@@ -209,7 +212,8 @@ impl Engine<'_> {
 
     pub(super) async fn wait_for_traffic(&self) -> Result {
         let deadline = Instant::now() + TRAFFIC_LIMIT;
-        // A fault before the first acknowledgement can lose nothing. But an application may only read.
+        // Wait for the first acknowledgement, because an earlier fault could lose nothing. An
+        // application may only consume, so a fetch is enough for it.
         let has_begun = || match self.plan.command {
             Some(_) if self.plan.feeds.is_empty() => self.proxy.has_traffic(),
             Some(_) => self.proxy.inspect(|history| {
@@ -263,8 +267,8 @@ impl Engine<'_> {
     }
 }
 
-/// Returns the longest healthy period after `round`, the last of those played: each fault that can
-/// demote a node may have been a relapse.
+/// Returns how long a node may stay demoted after `round`, the latest round. It assumes the worst
+/// case: every earlier fault that can demote a node has doubled the period.
 fn healthy_period(round: &Round, outcome: &Outcome) -> Duration {
     let may_demote = |fault: &&Fault| fault.kind.may_demote() && !fault.target.is_application();
     if !round.faults.iter().any(|fault| may_demote(&fault)) {

@@ -12,21 +12,22 @@ use crate::{
 };
 
 const LIMIT: Duration = Duration::from_secs(300);
-/// The wait for the last lines. A daemon that the command has started may never close its output.
+/// How long to wait for the last lines of output after the command has ended. A daemon that the
+/// command started may never close the pipe.
 const OUTPUT_LIMIT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(10);
 
 pub(super) struct Completed {
-    /// Such as "exited with code 1". `None` if it succeeded.
+    /// How the command failed, such as "exited with code 1". `None` if it succeeded.
     pub failure: Option<String>,
-    /// The first and the last lines that it printed.
+    /// The first and the last lines that the command printed.
     pub output: Vec<String>,
 }
 
 /// Runs `command`, with its output in the new file `log`.
 ///
 /// # Errors
-/// The shell could not run it, or it did not end in time.
+/// The shell could not run the command, or the command did not end in time.
 pub(super) async fn run(command: &str, environment: &Environment, log: &Path) -> Result<Completed> {
     let step = &format!("run `{command}`");
     let Capture {

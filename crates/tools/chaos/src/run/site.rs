@@ -11,7 +11,8 @@ use crate::{
     workload,
 };
 
-/// With few partitions the nodes restart and recover sooner, and leave the CPU to the application.
+/// Broker configs for tests of an application. With few internal partitions the nodes restart and
+/// recover sooner, and leave more CPU time to the application.
 const APPLICATION_OVERRIDES: [(&str, &str); 2] = [
     ("offsets.topic.num.partitions", "3"),
     ("transaction.state.log.num.partitions", "3"),

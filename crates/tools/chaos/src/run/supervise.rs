@@ -16,10 +16,12 @@ use crate::{
 };
 
 const RESTARTS_MAX: usize = 200;
-/// How long after a refused commit an exit counts as the application's response to it.
+/// If an instance exits within this time after its commit was refused, the exit counts as a
+/// reaction to being fenced.
 const FENCED_EXIT_MS: u64 = 10_000;
 
-/// Ends the faults when an instance has failed, or all have finished. Returns only with a reason why the run cannot go on.
+/// Watches the instances, and restarts those that may be restarted. Cancels `engine.stop` when an
+/// instance has failed or all have finished. Returns only with an error that ends the run.
 pub(super) async fn watch(engine: &Engine<'_>) -> Result<Infallible> {
     let may_crash = engine.plan.allows(FindingKind::Crashed);
     let mut finished = 0;
@@ -34,7 +36,8 @@ pub(super) async fn watch(engine: &Engine<'_>) -> Result<Infallible> {
         else {
             continue;
         };
-        // A service that leaves its input unread has given up, whatever its exit code says.
+        // A long-running application that exits while it still gets input has failed, even with
+        // exit code 0.
         let has_input = engine.plan.is_service() && !engine.plan.feeds.is_empty();
         let ending = match ending {
             Ending::Finished if has_input && *engine.begun.borrow() > 0 => Ending::Failed(
@@ -71,7 +74,8 @@ pub(super) async fn watch(engine: &Engine<'_>) -> Result<Infallible> {
     }
 }
 
-/// An outage that outlasts a session or a transaction fences a client too.
+/// Returns the processes whose commit was recently refused because they were fenced. Any outage
+/// that outlasts a session or transaction timeout can cause that.
 fn fenced_pids(engine: &Engine<'_>) -> Vec<u32> {
     let since_ms = engine.clock.now().saturating_sub(FENCED_EXIT_MS);
     engine.proxy.inspect(|history| {
@@ -105,8 +109,8 @@ pub(super) fn judge(engine: &Engine<'_>, ending: &Ending) {
     }
 }
 
-/// Does at once what the session and transaction timeouts of ended processes would do. If that fails,
-/// those timeouts still come.
+/// Removes the clients of dead processes from their groups and aborts their transactions, instead
+/// of waiting for the timeouts. Errors are ignored, because the timeouts then have the same effect.
 pub(super) async fn expire_dead_clients(engine: &Engine<'_>) {
     let is_dead = |peer: &Peer| !peer.pid.is_none_or(is_alive);
     evict(engine, &is_dead).await;
@@ -134,7 +138,8 @@ pub(super) async fn expire_dead_clients(engine: &Engine<'_>) {
     }
 }
 
-/// Removes clients from their groups, as a session timeout does. Returns whether any was a member.
+/// Removes the chosen clients from their groups, as a session timeout does. Returns whether any
+/// member was removed.
 pub(super) async fn evict(engine: &Engine<'_>, is_chosen: &dyn Fn(&Peer) -> bool) -> bool {
     let members = engine.proxy.inspect(|history| {
         Vec::from_iter(

@@ -1,7 +1,7 @@
 //! Finds out which nodes lead, to aim faults and to show leaders over time.
 //!
-//! A node that is cut off keeps answering from stale metadata, so every broker is asked and the
-//! highest leader epoch wins. A leader that does not respond counts as unknown.
+//! A partitioned node keeps answering from stale metadata, so every broker is asked and the highest
+//! leader epoch wins. A leader that does not respond counts as unknown.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +34,8 @@ type Changes = Vec<(RunMs, Option<i32>)>;
 pub(super) struct Survey {
     brokers: Vec<BrokerId>,
     metadata: Admin,
-    /// Has connections of its own, because its requests hang on a node that is cut off.
+    /// A separate client for quorum and coordinator requests, because they hang on a partitioned
+    /// node and would block the metadata requests.
     quorum: Admin,
     clock: Clock,
     log: Mutex<Log>,
@@ -45,7 +46,7 @@ struct Log {
     controller: Changes,
     controller_epoch: i32,
     partitions: BTreeMap<TopicPartition, Changes>,
-    /// When a broker was last missing from another's list of live brokers.
+    /// When each broker was last missing from some broker's list of live brokers.
     fenced: BTreeMap<BrokerId, RunMs>,
 }
 
@@ -165,8 +166,8 @@ impl Survey {
         known.collect()
     }
 
-    /// Returns the node that has a role now, and the role in words. Without a group or transaction
-    /// in use, `coordinator` means a leader.
+    /// Returns the node that currently has `role`, and a description of the role. If the clients
+    /// use no group or transaction, `coordinator` falls back to a partition leader.
     pub(super) async fn resolve(&self, role: &Target, proxy: &Proxy) -> Option<(BrokerId, String)> {
         let in_use = proxy.in_use();
         let (topic, index) = match role {

@@ -2,7 +2,8 @@
 //! checks its results.
 //!
 //! # Invariant
-//! A run passes only if the groups have caught up. Before that, only a certain failure counts.
+//! A run passes only if the groups have caught up. Until they have, only failures that further work
+//! cannot undo are reported.
 
 use std::{collections::BTreeMap, future::pending, time::Duration};
 
@@ -32,18 +33,21 @@ use crate::{
 };
 
 const POLL: Duration = Duration::from_millis(100);
-/// How long a feed waits for the other partitions of a consumer that has begun to fetch.
+/// Once a consumer fetches from one partition of a feed, the feed waits this long for consumers to
+/// fetch from the remaining partitions.
 const ASSIGNMENT_WAIT: Duration = Duration::from_secs(3);
-/// How long work may go on unseen after the groups have caught up.
+/// How long the application may go on working without visible progress after its groups have caught
+/// up.
 const QUIET: Duration = Duration::from_secs(8);
-/// The most topics that a record is followed through.
+/// The most stages of a pipeline (topic to topic) that the run waits for.
 const STAGES_MAX: usize = 5;
 /// Parts of the names of the topics in which stream processors keep their state.
 const STATE_TOPICS: [&str; 2] = ["changelog", "repartition"];
 
 /// Where a trial's faults come from.
 pub(super) enum Course<'a> {
-    /// It has none. The input is spread over this time, and its rest then comes at once.
+    /// No faults, for a baseline. The input is spread over this time, and the remaining input is
+    /// then sent at once.
     Baseline(Duration),
     Rounds(Rounds),
     OnCall(&'a Service),
@@ -246,11 +250,13 @@ impl Trial<'_> {
         }
     }
 
-    /// Waits for the groups, and moves `ends` on while one stage of a pipeline gives the next more work.
+    /// Waits until the groups have caught up, and returns whether they did. In a pipeline, one
+    /// stage writes the next stage's input, so `ends` is refreshed until it stops changing.
     async fn wait_for_stages(&self, ends: &mut Offsets) -> Result<bool> {
         let engine = self.engine;
         let patience = self.engine.plan.checks.patience;
-        // An application that makes its own input never reaches an end.
+        // Without `--feed` the application produces its own input and the end offsets never stop
+        // moving, so `ends` is not refreshed.
         for _ in 1..if engine.plan.feeds.is_empty() {
             1
         } else {
@@ -270,7 +276,9 @@ impl Trial<'_> {
         drain::wait_for_groups(engine, ends, patience).await
     }
 
-    /// An application without a group, or with a queue of its own, shows its progress only by its output.
+    /// Waits until every input below `ends` has its output, or no more outputs arrive. An
+    /// application without a group, or with an internal queue, shows its progress only by its
+    /// output.
     async fn wait_for_outputs(&self, audits: &mut [Audit<'_>], ends: &Offsets) {
         let engine = self.engine;
         let mut source = self.source();
@@ -356,7 +364,8 @@ impl Trial<'_> {
             .map(Some)
     }
 
-    /// The command reaches the nodes directly, so that its clients are not judged as the application's.
+    /// Runs the command of `--check`. The command bypasses the proxy, so that its clients are not
+    /// judged as part of the application.
     async fn check(&self, command: &str, outcome: &mut Outcome) -> Result {
         let engine = self.engine;
         let mut environment = self.engine.instances.environment.clone();
@@ -416,7 +425,7 @@ impl Trial<'_> {
         }
     }
 
-    /// Returns the reasons why a group that has caught up proves too little.
+    /// Returns the reasons why the run has no verdict even though the groups have caught up.
     fn doubts(&self, outcome: &Outcome) -> Vec<String> {
         let engine = self.engine;
         let mut doubts = Vec::new();

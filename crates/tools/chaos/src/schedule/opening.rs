@@ -14,7 +14,8 @@ use crate::{
 /// Whether a round can show anything about the clients that were seen so far.
 type Applies = fn(&InUse) -> bool;
 
-/// The rounds of a stage come in random order, and before those of the next.
+/// The opening rounds, in stages. The stages are played in order, and the rounds within a stage in
+/// random order.
 const STAGES: [&[(&str, Applies)]; 4] = [
     // Only a crash before the group's first commit shows what `auto.offset.reset` does.
     &[("kill app:before-commit for 500ms", |used| {
@@ -28,7 +29,8 @@ const STAGES: [&[(&str, Applies)]; 4] = [
         ("kill all for 6s", |used| !used.has_fragile_client),
         ("freeze all for 6s", |used| used.has_fragile_client),
         ("kill coordinator for 2s", |used| used.has_fragile_client),
-        // A leader that has lost the quorum holds acks=1 back for 9 s (ADR 54).
+        // The fault lasts 11 s, because a leader that has lost contact with the quorum delays
+        // acks=1 responses for 9 s (ADR 54).
         ("isolate leader for 11s", |used| used.has_weak_acks),
         ("lost-ack app for 1s", |used| used.has_acknowledgement),
     ],
@@ -36,7 +38,8 @@ const STAGES: [&[(&str, Applies)]; 4] = [
         ("stop app for 500ms", |_| true),
         ("freeze leader for 4s", |_| true),
     ],
-    // After these an instance may exit, which would excuse a crash in the next round too.
+    // These rounds come last: an instance is allowed to exit after them, which would also excuse a
+    // crash in the following round.
     &[
         ("freeze app:before-commit for 5s", |used| {
             !used.groups.is_empty()
@@ -45,11 +48,11 @@ const STAGES: [&[(&str, Applies)]; 4] = [
     ],
 ];
 
-/// The rounds that have not been dealt yet.
+/// The opening rounds that have not been played yet.
 pub(crate) struct Opening(Vec<(Round, Applies)>);
 
 impl Opening {
-    /// `hold` replaces the duration of every fault.
+    /// Shuffles the opening rounds with `seed`. If `hold` is set, every fault lasts that long.
     pub(crate) fn new(seed: u64, hold: Option<Duration>) -> Opening {
         let mut random = StdRng::seed_from_u64(seed);
         let mut rounds = Vec::new();
@@ -90,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_waits_until_a_client_gives_it_a_purpose() {
+    fn an_opening_round_is_played_only_once_a_client_uses_what_it_tests() {
         let mut opening = Opening::new(1, None);
         let mut in_use = InUse::default();
         assert_eq!(std::iter::from_fn(|| opening.deal(&in_use)).count(), 4);

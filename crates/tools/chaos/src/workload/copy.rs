@@ -1,5 +1,5 @@
-//! The transactional job that copies each record exactly once (guarantee `atomic-transactions`),
-//! and aborts some attempts.
+//! The transactional job that copies each record exactly once (guarantee `atomic-transactions`). It
+//! aborts some transactions on purpose.
 
 use std::{sync::Arc, time::Duration};
 

@@ -13,7 +13,8 @@ use super::{
 };
 use crate::error::Result;
 
-/// A commit that takes this long may have left an attempt behind on an abandoned connection.
+/// A commit that takes this long may have been retried, and its first attempt may still arrive
+/// later on the abandoned connection.
 const SLOW_COMMIT: Duration = Duration::from_millis(400);
 
 pub(super) async fn consume(load: Arc<Load>, process: &'static str) -> Result {
@@ -23,7 +24,8 @@ pub(super) async fn consume(load: Arc<Load>, process: &'static str) -> Result {
     let mut committed = BTreeMap::new();
     while load.keeps_reading(200).await {
         for event in poll(history, process, &mut consumer).await?.events {
-            // A revocation may be noticed after the session has expired, so it counts as a loss.
+            // Record a revocation as a loss of the partitions, because the consumer may notice it
+            // only after its session has expired.
             let change = match event {
                 RebalanceEvent::Assigned(_) => Change::Assigned,
                 RebalanceEvent::Revoked(_) | RebalanceEvent::Lost(_) => Change::Lost,

@@ -23,7 +23,8 @@ use crate::{
 
 const WRITE: &str = "write the history";
 
-/// Times are read under the lock, so that they never decrease.
+/// The workload's history file. Timestamps are taken under the lock, so that they never decrease
+/// from line to line.
 pub(super) struct History {
     /// `None` once the file is complete.
     recorder: Mutex<Option<Recorder<BufWriter<File>>>>,
@@ -70,7 +71,7 @@ impl History {
         open(&mut recorder)?.note(&line).context(WRITE)
     }
 
-    /// Completes the file.
+    /// Flushes and closes the file. Recording anything afterwards fails.
     pub(super) fn flush(&self) -> Result {
         let file = self.recorder.lock().take().map(Recorder::into_inner);
         file.map_or(Ok(()), |mut file| file.flush().context(WRITE))
@@ -125,7 +126,8 @@ pub(super) fn places<'a>(places: impl IntoIterator<Item = Place<'a>>) -> Line<'a
     }
 }
 
-/// Checks a complete history. Anomalies are failures, and too little evidence is a gap.
+/// Runs the verifier on a complete history. Anomalies become failures of the run, and too little
+/// evidence leaves it without a verdict.
 pub(super) async fn verify(path: PathBuf, outcome: &mut Outcome) -> Result {
     let step = "verify the history";
     let verified = tokio::task::spawn_blocking(move || {

@@ -17,7 +17,8 @@ use crate::error::{Context, Result};
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Records the offsets of the topic of records and of its group until the workload stops.
+/// Records the end offsets of the `records` topic and the committed offsets of its group, until the
+/// workload stops.
 pub(super) async fn watch(load: Arc<Load>) -> Result {
     let process = "watcher";
     let history = &load.history;

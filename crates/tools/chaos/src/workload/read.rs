@@ -1,4 +1,5 @@
-//! Recorded polls, the consumer without a group, and the final read.
+//! The reading side of the workload: polls that are recorded in the history, the consumer without a
+//! group, and the final read.
 
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
@@ -34,7 +35,7 @@ pub(super) fn consumer(client: ClientConfig, group: Option<&str>) -> Result<Cons
     Consumer::new(config).context("create a consumer")
 }
 
-/// Joins `group` as a consumer of the topic of records.
+/// Joins `group` as a consumer of the `records` topic.
 pub(super) async fn subscribe(
     load: &Load,
     client_id: &str,
@@ -70,7 +71,7 @@ pub(super) async fn poll(
     }
 }
 
-/// Follows the copies and the compacted topic until the workload stops.
+/// Reads the copy job's output and the compacted topic, without a group, until the workload stops.
 pub(super) async fn tail(load: Arc<Load>) -> Result {
     let process = "reader";
     let mut consumer = consumer(load.client(process), None)?;

@@ -10,7 +10,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::{Load, PARTITIONS};
 use crate::error::{Context, Result};
 
-/// Longer than any fault. After a timeout the client would resend in a new producer epoch.
+/// The delivery timeout is longer than any fault, because after a timeout the client would resend
+/// in a new producer epoch, and could write duplicates.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(48 * 3600);
 const RECORDS_PER_TICK: usize = 3;
 

@@ -16,17 +16,19 @@ use crate::error::{ChaosError, Context, Result};
 /// What a run needs to know of a node's configuration.
 pub(super) struct Configured {
     pub(super) server: ServerConfig,
-    /// The path of its properties file in the container.
+    /// The path of the node's properties file in the container.
     pub(super) file: Option<PathBuf>,
 }
 
-/// Returns the name of the project that was started from `file`. `wanted` chooses among several.
+/// Returns the name of the project that was started from `file`. `wanted` chooses among several
+/// such projects.
 pub(super) fn project_of(all: &[Container], file: &Path, wanted: Option<&str>) -> Result<String> {
     let shown = file.display();
     let path = file.canonicalize().context(format_args!("open {shown}"))?;
     let is_from_file = |container: &&Container| {
         let directory = Path::new(container.label("project.working_dir"));
-        // Compose 1 keeps a relative path as it was typed, in a directory that it does not record.
+        // Compose 1 records a relative path as it was typed, but not the directory in which it was
+        // typed. So try the path, and its file name alone, in the project's directory.
         let resolve = |listed: &Path| match listed.file_name() {
             Some(name) if listed.is_relative() => {
                 vec![directory.join(listed), directory.join(name)]
@@ -59,7 +61,8 @@ pub(super) fn project_of(all: &[Container], file: &Path, wanted: Option<&str>) -
     }
 }
 
-/// Returns the arguments after `ottla server`, also inside a shell command, if the container runs that.
+/// Returns the arguments after `ottla server`, even inside a shell command, or `None` if the
+/// container does not run that command.
 pub(super) fn server_arguments(container: &Container) -> Option<Vec<&str>> {
     let command = [&container.0["Path"]].into_iter();
     let command = command.chain(items(&container.0["Args"])).map(text);
@@ -158,7 +161,8 @@ pub(super) async fn client_address(
     )))
 }
 
-/// Says why leaving its networks would not separate a node from the others.
+/// Returns the reason why disconnecting a node from its Docker networks would not partition it from
+/// the other nodes, or `None` if it would.
 pub(super) fn cut_obstacle(container: &Container, server: &ServerConfig) -> Option<String> {
     let name = container.name();
     let listeners = &server.listeners;

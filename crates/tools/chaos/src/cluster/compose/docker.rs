@@ -15,10 +15,11 @@ use tokio_util::task::TaskTracker;
 
 use crate::error::{ChaosError, Context, Result};
 
-/// Longer than a graceful stop may take.
+/// The timeout of one `docker` command. Longer than a graceful stop of a node may take.
 const COMMAND_LIMIT: Duration = Duration::from_secs(180);
 
-/// A command runs to its end even if its caller is dropped, so that it cannot act after `settle`.
+/// Runs `docker` commands as tracked tasks. A command keeps running if its caller is dropped, and
+/// `settle` waits for it, so no command can take effect after `settle` returns.
 #[derive(Default)]
 pub(super) struct Docker(TaskTracker);
 
@@ -30,7 +31,8 @@ impl Docker {
     async fn output_with(&self, arguments: &[&str], variables: &[(&str, &str)]) -> Result<Output> {
         let mut command = Command::new("docker");
         command.envs(variables.iter().copied());
-        // In its own process group, it does not get the terminal's Ctrl-C.
+        // The command gets its own process group, so that Ctrl-C in the terminal does not interrupt
+        // it.
         command.args(arguments).stdin(Stdio::null());
         command.process_group(0).kill_on_drop(true);
         let running = async move { timeout(COMMAND_LIMIT, command.output()).await };
@@ -75,14 +77,15 @@ impl Docker {
         Ok(Container(list[0].take()))
     }
 
-    /// Returns every container of the engine, running or not.
+    /// Returns every container of the Docker engine, running or not.
     pub(super) async fn containers(&self) -> Result<Vec<Container>> {
         let ids = self.run(&["ps", "--all", "--quiet"]).await?;
         if ids.trim().is_empty() {
             return Ok(Vec::new());
         }
         let command = ["container", "inspect"].into_iter().chain(ids.lines());
-        // The command fails if a container is gone by now, but still prints the others.
+        // Ignore the exit code: `docker inspect` fails if a container was removed meanwhile, but
+        // still prints the remaining containers.
         let output = self.output(&command.collect::<Vec<_>>()).await?;
         let list: Vec<Value> =
             serde_json::from_slice(&output.stdout).context("parse docker inspect")?;
@@ -94,12 +97,13 @@ impl Docker {
 #[derive(Clone)]
 pub(super) struct Container(pub(super) Value);
 
-/// The options of `docker network connect` that restore a container's place in each network, by name.
+/// For each network, by name, the options of `docker network connect` that restore a container's
+/// aliases and addresses in it.
 #[derive(Clone, Default, Deserialize, Serialize)]
 pub(super) struct Networks(pub(super) BTreeMap<String, Vec<String>>);
 
 pub(super) struct Mount {
-    /// On the engine's host.
+    /// The path on the host of the Docker engine.
     pub(super) source: PathBuf,
     pub(super) destination: PathBuf,
     pub(super) is_writable: bool,
@@ -131,7 +135,7 @@ impl Container {
         text(&self.0["Config"]["Labels"][format!("com.docker.compose.{name}")])
     }
 
-    /// One of `created`, `running`, `paused`, `restarting`, `removing`, `exited` and `dead`.
+    /// Returns `created`, `running`, `paused`, `restarting`, `removing`, `exited` or `dead`.
     pub(super) fn status(&self) -> &str {
         text(&self.0["State"]["Status"])
     }
@@ -140,7 +144,7 @@ impl Container {
         matches!(self.status(), "running" | "paused" | "restarting")
     }
 
-    /// Counts the starts by the restart policy.
+    /// Returns how often Docker's restart policy has restarted the container.
     pub(super) fn restarts(&self) -> u64 {
         self.0["RestartCount"].as_u64().unwrap_or_default()
     }
@@ -172,7 +176,8 @@ impl Container {
             .flatten()
     }
 
-    /// Returns the names and addresses by which the containers of its networks reach it.
+    /// Returns the names and addresses by which other containers in the same networks reach this
+    /// container.
     pub(super) fn network_names(&self) -> Vec<&str> {
         let per_network = self.endpoints().flat_map(|(_, endpoint)| {
             let addresses = [&endpoint["IPAddress"], &endpoint["GlobalIPv6Address"]];
@@ -182,7 +187,9 @@ impl Container {
         names.filter(|name| !name.is_empty()).collect()
     }
 
-    /// Only a configured address is pinned. Docker assigns the lowest free one, so usually the same.
+    /// Returns the container's networks, with the options to connect it again. An IP address is
+    /// restored only if it was configured; otherwise Docker assigns the lowest free address, which
+    /// is usually the same.
     pub(super) fn networks(&self) -> Networks {
         let options = |endpoint: &Value| {
             let fixed = &endpoint["IPAMConfig"];

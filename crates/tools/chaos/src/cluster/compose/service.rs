@@ -1,8 +1,8 @@
 //! Runs copies of a compose service's container, which reach the brokers through the proxy.
 //!
 //! # Invariant
-//! The service's own containers are stopped while copies exist. However this process ends, the copies
-//! are then removed and those containers started again.
+//! The service's original containers are stopped while copies exist. However this process ends, the
+//! copies are then removed and the originals are started again.
 
 use std::{
     cell::RefCell,
@@ -30,7 +30,9 @@ use crate::{
 
 const START_POLL: Duration = Duration::from_millis(50);
 const START_POLLS_MAX: usize = 600;
-/// Waits for the end of its input. `$0` is the label of the copies, and the arguments are the originals.
+/// A shell script that waits until its standard input closes, and then removes the copies and
+/// starts the original containers. `$0` is the label of the copies, and the arguments are the ids
+/// of the originals.
 const RESTORE: &str = r#"read _; docker rm --force $(docker ps -aq --filter "label=$0"); [ $# = 0 ] || docker start "$@""#;
 
 pub(crate) struct ComposeService {
@@ -41,7 +43,7 @@ pub(crate) struct ComposeService {
     /// Every `HOST:PORT` by which a container can reach a broker.
     brokers: BTreeSet<String>,
     network: String,
-    /// This host's address in that network.
+    /// This host's address in `network`, at which the copies reach the proxy.
     pub(crate) gateway: Ipv4Addr,
     label: String,
     restorer: RefCell<Option<Child>>,
@@ -120,7 +122,7 @@ impl ComposeService {
 
     pub(crate) async fn restore(&self) -> Result {
         self.docker.settle().await;
-        // Waiting closes the shell's input.
+        // `wait` closes the shell's standard input, which makes the `RESTORE` script go on.
         if let Some(mut restorer) = self.restorer.take()
             && !restorer.wait().await.is_ok_and(|status| status.success())
         {
@@ -132,7 +134,8 @@ impl ComposeService {
         Ok(())
     }
 
-    /// Creates a copy, and returns its id. Only the first instance can have the published ports.
+    /// Creates a copy of the service's container, and returns its id. Only the first instance
+    /// publishes the service's ports, because a host port can be bound once.
     pub(crate) async fn create(
         &self,
         environment: &Environment,
@@ -151,7 +154,9 @@ impl ComposeService {
         let added = environment
             .iter()
             .map(|(name, value)| format!("{name}={value}"));
-        // A file keeps secrets out of the process list and of errors, but cannot hold several lines.
+        // Pass the variables in a file, which keeps secrets out of the process list and error
+        // messages. The file format cannot hold multi-line values, so those are passed through the
+        // environment.
         let (multiline, plain): (Vec<_>, Vec<_>) = items(&config["Env"])
             .map(redirect)
             .chain(added)
@@ -223,7 +228,8 @@ impl ComposeService {
         Ok(id.to_owned())
     }
 
-    /// Waits until a copy has started. Returns its address and first process, unless it has exited again.
+    /// Waits until a copy has started. Returns its IP address and the pid of its first process, or
+    /// `None` if it has already exited.
     pub(crate) async fn started(&self, id: &str) -> Result<Option<(IpAddr, u32)>> {
         for _ in 0..START_POLLS_MAX {
             let copy = self.docker.inspect(id).await?;
@@ -252,7 +258,7 @@ impl ComposeService {
     }
 }
 
-/// Replaces each address of a broker in `value` with those of the proxy.
+/// Replaces each broker address in `value` with the proxy's addresses.
 fn redirect(value: &str, brokers: &BTreeSet<String>, proxy: &str) -> String {
     let is_separator = |c: char| !c.is_ascii_alphanumeric() && !".-_:".contains(c);
     let replace = |piece: &str| {

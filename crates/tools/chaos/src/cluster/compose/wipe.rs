@@ -1,4 +1,5 @@
-//! Empties the data directories of a stopped container, from a second one with the same image and user.
+//! Empties the data directories of a stopped container, by running a second container with the same
+//! image, user and volumes.
 
 use std::path::{Component, Path};
 
@@ -17,7 +18,8 @@ fn directories(configured: &Configured) -> Vec<&Path> {
     directories
 }
 
-/// Says why the node's data cannot be deleted, or not without touching something else.
+/// Returns the reason why the node's data cannot be deleted, or not without deleting other data
+/// too. `None` if a wipe is safe.
 pub(super) fn obstacle(
     node: &Container,
     configured: &Configured,
@@ -50,7 +52,8 @@ fn check(node: &Container, directory: &Path, file: Option<&Path>, all: &[Contain
     }
     let below = directory.strip_prefix(&holder.destination);
     let on_host = holder.source.join(below.unwrap_or(directory));
-    // A monitoring agent that mounts the host's root read-only keeps nothing in the directory.
+    // A read-only mount of a parent directory, as monitoring agents have, does not count as
+    // sharing: that container stores nothing there.
     let overlaps = |mount: Mount| {
         let contains = on_host.starts_with(&mount.source);
         mount.source.starts_with(&on_host) || contains && mount.is_writable
@@ -73,7 +76,7 @@ pub(super) async fn check_survives_restart(
     paths.push("/dev/shm");
     for mount in super::docker::items(&node.0["Mounts"]) {
         let mut kind = text(&mount["Type"]).to_owned();
-        // Docker unmounts a volume of that type when its last container stops.
+        // A named volume can be a tmpfs too, and loses its data when its last container stops.
         if kind == "volume" {
             let format = r#"--format={{with .Options}}{{index . "type"}}{{end}}"#;
             let query = ["volume", "inspect", format, text(&mount["Name"])];
@@ -98,7 +101,8 @@ pub(super) async fn wipe(docker: &Docker, node: &Container, configured: &Configu
     if let Some(obstacle) = obstacle(node, configured, &docker.containers().await?) {
         return Err(ChaosError(format!("nothing was wiped: {obstacle}")));
     }
-    // The directory was derived from the container's configuration, which a script can override.
+    // Check that the directory really holds a broker's data. Its path comes from the container's
+    // configuration, which an entrypoint script can override.
     if configured.server.roles.broker {
         let marker = configured.server.log_dir.join("meta.properties");
         let marker = format!("{}:{}", node.id(), marker.display());
@@ -109,7 +113,8 @@ pub(super) async fn wipe(docker: &Docker, node: &Container, configured: &Configu
     let volumes = format!("--volumes-from={}", node.id());
     let options = ["run", "--rm", "--network=none", "--entrypoint=find"];
     let image = text(&node.0["Image"]);
-    // If one directory contains the other, the outer one goes last and takes the inner one with it.
+    // Wipe nested directories from the inside out, because wiping the outer directory removes the
+    // inner directory.
     let mut directories = directories(configured);
     directories.sort();
     for directory in directories.into_iter().rev() {
@@ -136,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_directory_of_the_node_alone_is_wiped() {
+    fn a_directory_is_wiped_only_if_it_holds_nothing_but_the_nodes_data() {
         let node = container("node", "/volumes/one", true);
         let is_wiped = |directory: &str, source, is_writable| {
             let all = [node.clone(), container("other", source, is_writable)];
