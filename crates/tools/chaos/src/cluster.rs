@@ -68,7 +68,7 @@ pub(crate) trait Cluster: Send + Sync {
     }
     /// Returns the reason why `set_link` cannot partition a node from the other nodes, or `None` if
     /// it can.
-    fn cut_obstacle(&self) -> Option<String> {
+    fn partition_obstacle(&self) -> Option<String> {
         None
     }
     /// Returns the reason why `wipe` cannot empty the disk of some node, or `None` if it can.

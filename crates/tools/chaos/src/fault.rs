@@ -67,7 +67,7 @@ pub enum Action {
     Freeze,
     /// Freezes the node for a part of every [`STUTTER_PERIOD`].
     Stutter,
-    Cut {
+    Partition {
         from_clients: bool,
     },
     Block(Block),
@@ -143,7 +143,7 @@ const PARTITION: Kind = Kind {
     resources: &[Resource::Network],
     scope: Scope::One,
     seconds: (4, 8),
-    action: Action::Cut { from_clients: true },
+    action: Action::Partition { from_clients: true },
     ..KILL
 };
 
@@ -211,7 +211,7 @@ pub const KINDS: &[Kind] = &[
     Kind {
         name: "isolate",
         help: "the node is cut off from the other nodes, but clients still reach it",
-        action: Action::Cut {
+        action: Action::Partition {
             from_clients: false,
         },
         ..PARTITION
@@ -357,8 +357,8 @@ impl Kind {
             Action::Wipe => "is killed and loses its disk",
             Action::Freeze => "is frozen",
             Action::Stutter => "is frozen for a part of every second",
-            Action::Cut { from_clients: true } => "is cut off from nodes and clients",
-            Action::Cut {
+            Action::Partition { from_clients: true } => "is cut off from nodes and clients",
+            Action::Partition {
                 from_clients: false,
             } => "is cut off from the other nodes",
             Action::Block(Block::Inbound) => "cannot be called by the other nodes",

@@ -25,7 +25,7 @@ pub(crate) enum Link {
     #[default]
     Healthy,
     /// No byte passes and no connection is closed.
-    Cut,
+    Partitioned,
     /// Bytes arrive this much later, in each direction.
     Delayed(Duration),
 }
@@ -39,16 +39,16 @@ impl Route {
     /// Waits until something that was sent at `sent` reaches the other side. Cancel-safe.
     pub(crate) async fn arrival(&mut self, sent: Instant) {
         loop {
-            let mut is_cut = false;
+            let mut is_partitioned = false;
             let mut delay = Duration::ZERO;
             for link in &mut self.0 {
                 match *link.borrow_and_update() {
                     Link::Healthy => {}
-                    Link::Cut => is_cut = true,
+                    Link::Partitioned => is_partitioned = true,
                     Link::Delayed(by) => delay = delay.max(by),
                 }
             }
-            if !is_cut && sent.elapsed() >= delay {
+            if !is_partitioned && sent.elapsed() >= delay {
                 return;
             }
             let changes = self.0.iter_mut().map(|link| {
@@ -60,7 +60,7 @@ impl Route {
             });
             tokio::select! {
                 _ = futures::future::select_all(changes) => {}
-                () = sleep_until(sent + delay), if !is_cut => {}
+                () = sleep_until(sent + delay), if !is_partitioned => {}
             }
         }
     }
@@ -121,7 +121,7 @@ mod tests {
             near.write_u8(1).await.unwrap();
             assert_eq!(far.read_u8().await.unwrap(), 1);
             assert!(start.elapsed() >= DELAY);
-            link.send_replace(Link::Cut);
+            link.send_replace(Link::Partitioned);
             near.write_u8(2).await.unwrap();
             drop(near);
             assert!(timeout(2 * DELAY, far.read_u8()).await.is_err());

@@ -36,7 +36,7 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::{sync::DropGuard, task::TaskTracker};
 
-pub(crate) use self::trap::{Bait, Catch, Release};
+pub(crate) use self::trap::{Trigger, Catch, Release};
 use self::{
     connection::Shared,
     listener::{Listener, Port},
@@ -85,14 +85,14 @@ pub(crate) struct InUse {
 
 /// How clients reach the proxy. The default is plaintext on loopback.
 #[derive(Clone)]
-pub(crate) struct Entrance {
+pub(crate) struct ListenerOptions {
     pub host: Ipv4Addr,
     pub security: Arc<ListenerSecurity>,
 }
 
-impl Default for Entrance {
-    fn default() -> Entrance {
-        Entrance {
+impl Default for ListenerOptions {
+    fn default() -> ListenerOptions {
+        ListenerOptions {
             host: Ipv4Addr::LOCALHOST,
             security: Arc::default(),
         }
@@ -123,11 +123,11 @@ impl Drop for SetTrap<'_> {
 
 impl Proxy {
     /// Listens for each of `nodes` that is a broker. The nodes need not be up.
-    pub(crate) async fn start(nodes: &[Node], clock: Clock, entrance: Entrance) -> Result<Proxy> {
+    pub(crate) async fn start(nodes: &[Node], clock: Clock, options: ListenerOptions) -> Result<Proxy> {
         let mut brokers = Vec::new();
         for node in nodes {
             if let Some(address) = node.address.clone() {
-                let port = Port::reserve(entrance.host).context("open a port for the proxy")?;
+                let port = Port::reserve(options.host).context("open a port for the proxy")?;
                 brokers.push((node.id, address, port));
             }
         }
@@ -139,8 +139,8 @@ impl Proxy {
                 .collect(),
             recorder: Mutex::new(Recorder::new(clock)),
             owners: Default::default(),
-            host: entrance.host,
-            security: entrance.security,
+            host: options.host,
+            security: options.security,
             trap: Mutex::default(),
             containers: watch::Sender::default(),
             connections: TaskTracker::new(),
@@ -180,10 +180,10 @@ impl Proxy {
         }
     }
 
-    /// Sets a trap for the request or response that `bait` describes. The guard of the previous
+    /// Sets a trap for the request or response that `trigger` describes. The guard of the previous
     /// trap must have been dropped.
-    pub(crate) fn set_trap(&self, bait: Bait) -> SetTrap<'_> {
-        let trap = Arc::new(Trap::new(bait));
+    pub(crate) fn set_trap(&self, trigger: Trigger) -> SetTrap<'_> {
+        let trap = Arc::new(Trap::new(trigger));
         *self.shared.trap.lock() = Some(trap.clone());
         SetTrap {
             shared: &self.shared,

@@ -39,7 +39,7 @@ use self::{
     rounds::RECOVERY_LIMIT,
     site::Site,
     survey::Survey,
-    trial::{Course, Trial},
+    trial::{FaultSource, Trial},
 };
 pub use self::{
     on_call::{Call, Service},
@@ -57,7 +57,7 @@ use crate::{
     outcome::Outcome,
     output,
     property::Property,
-    proxy::{self, Entrance, Proxy},
+    proxy::{self, ListenerOptions, Proxy},
     schemas::Schemas,
     starvation::LoadMeter,
     workload::{Names, Workload},
@@ -376,22 +376,22 @@ impl Run<'_> {
     async fn start_proxy(&self, clock: Clock, state: &Path) -> Result<(Proxy, Environment)> {
         let site = self.site;
         let mut environment = Environment::new();
-        let mut entrance = Entrance {
+        let mut options = ListenerOptions {
             security: site
                 .credentials
                 .install(&self.admin, self.directory, &mut environment)
                 .await?,
-            ..Entrance::default()
+            ..ListenerOptions::default()
         };
         match &site.service {
-            Some(service) => entrance.host = service.gateway,
+            Some(service) => options.host = service.gateway,
             None => environment.extend(
                 site.registry_urls
                     .clone()
                     .map(|urls| ("SCHEMA_REGISTRY_URL", urls)),
             ),
         }
-        let proxy = Proxy::start(&site.upstream, clock, entrance).await?;
+        let proxy = Proxy::start(&site.upstream, clock, options).await?;
         // The state directory is writable for everyone, because a container may run as any user.
         // Other users of this host cannot enter its parent directory.
         fs::create_dir(state)
@@ -475,16 +475,16 @@ impl Run<'_> {
     ) -> Result<Option<Tally>> {
         let (seed, rounds) = self.plan.rounds(self.cluster, &mut outcome.notes);
         outcome.seed = seed;
-        let (course, source) = match (self.purpose, &self.hooks.service) {
+        let (fault_source, source) = match (self.purpose, &self.hooks.service) {
             (Purpose::Baseline(span), _) => (
-                Course::Baseline(span),
+                FaultSource::Baseline(span),
                 "no faults, for the baseline".to_owned(),
             ),
             (Purpose::Test, Some(service)) => {
-                (Course::OnCall(service), "faults on call".to_owned())
+                (FaultSource::OnCall(service), "faults on call".to_owned())
             }
             (Purpose::Test, None) => (
-                Course::Rounds(rounds),
+                FaultSource::Rounds(rounds),
                 seed.map_or("faults from a scenario".to_owned(), |seed| {
                     format!("seed {seed}")
                 }),
@@ -492,8 +492,8 @@ impl Run<'_> {
         };
         let bootstrap = engine.proxy.bootstrap();
         engine.progress(&format!("{} at {bootstrap}; {source}", outcome.cluster));
-        match course {
-            Course::Rounds(rounds) if self.plan.is_built_in() => {
+        match fault_source {
+            FaultSource::Rounds(rounds) if self.plan.is_built_in() => {
                 let names = self.names.clone();
                 let length = self.plan.duration();
                 let workload =
@@ -505,14 +505,14 @@ impl Run<'_> {
                 }
                 Ok(None)
             }
-            course => {
+            fault_source => {
                 let trial = Trial {
                     engine,
                     nonce: self.nonce,
                     schemas: &|| self.site.registry_urls.as_deref().map(self.hooks.schemas),
                     is_interrupted: &|| self.hooks.is_interrupted(),
                 };
-                Box::pin(trial.run(course, outcome)).await
+                Box::pin(trial.run(fault_source, outcome)).await
             }
         }
     }

@@ -54,7 +54,7 @@ pub(crate) struct Compose {
     was_repaired: bool,
     /// A socket that serves as a lock, so that only one run tests the project at a time. The kernel
     /// releases it if this process dies.
-    _claim: UnixDatagram,
+    _reservation: UnixDatagram,
 }
 
 struct Member {
@@ -78,7 +78,7 @@ impl Compose {
     ) -> Result<Compose> {
         let docker = Docker::default();
         let project = discovery::project_of(&docker.containers().await?, file, project)?;
-        let claim = SocketAddr::from_abstract_name(format!("{NETWORK_PREFIX}{project:.80}"))
+        let reservation = SocketAddr::from_abstract_name(format!("{NETWORK_PREFIX}{project:.80}"))
             .and_then(|name| UnixDatagram::bind_addr(&name))
             .context(format_args!("another `ottla chaos` is testing {project}"))?;
         let was_repaired = undo_faults(&docker, &project).await?;
@@ -93,7 +93,7 @@ impl Compose {
             members: Vec::new(),
             since: since.trim().to_owned(),
             was_repaired,
-            _claim: claim,
+            _reservation: reservation,
         };
         compose.discover().await?;
         compose.check_engine_is_local().await?;
@@ -327,9 +327,9 @@ impl Cluster for Compose {
         false
     }
 
-    fn cut_obstacle(&self) -> Option<String> {
+    fn partition_obstacle(&self) -> Option<String> {
         let obstacle =
-            |member: &Member| discovery::cut_obstacle(&member.container, &member.configured.server);
+            |member: &Member| discovery::partition_obstacle(&member.container, &member.configured.server);
         self.members
             .iter()
             .find_map(obstacle)
@@ -410,8 +410,8 @@ impl Cluster for Compose {
     async fn set_link(&self, node: BrokerId, link: Link) -> Result {
         let original = &self.member(node)?.container;
         let mut wanted = original.networks();
-        if link == Link::Cut && self.members.len() > 1 {
-            if let Some(obstacle) = self.cut_obstacle() {
+        if link == Link::Partitioned && self.members.len() > 1 {
+            if let Some(obstacle) = self.partition_obstacle() {
                 return Err(ChaosError(format!("cut off node {node}: {obstacle}")));
             }
             // Keep the node's host names in its own network: a node with both roles reaches its own

@@ -54,7 +54,7 @@ pub(super) struct Layout {
     first: SocketAddr,
     /// Reserves the block of ports against other runs, by staying bound to `first` for as long as
     /// the run lasts.
-    _claim: TcpListener,
+    _reservation: TcpListener,
 }
 
 pub(super) struct Addresses {
@@ -67,19 +67,19 @@ pub(super) struct Addresses {
 }
 
 impl Layout {
-    pub(super) fn claim(count: u16) -> Result<Layout> {
-        let mut claimed = Layout::try_claim(count);
+    pub(super) fn reserve(count: u16) -> Result<Layout> {
+        let mut reserved = Layout::try_reserve(count);
         for _ in 1..ATTEMPTS {
-            claimed = claimed.or_else(|_| Layout::try_claim(count));
+            reserved = reserved.or_else(|_| Layout::try_reserve(count));
         }
-        claimed.context("find free loopback ports")
+        reserved.context("find free loopback ports")
     }
 
-    fn try_claim(count: u16) -> io::Result<Layout> {
+    fn try_reserve(count: u16) -> io::Result<Layout> {
         let part = || rand::random_range(1..255);
         let host = Ipv4Addr::new(127, part(), part(), part());
         let first = SocketAddr::from((host, rand::random_range(FIRST_PORTS)));
-        let claim = TcpListener::bind(first)?;
+        let reservation = TcpListener::bind(first)?;
         // Try every port, because another program may listen on one of them on the wildcard
         // address.
         for offset in 1..=count * PORTS_PER_NODE {
@@ -88,7 +88,7 @@ impl Layout {
         Ok(Layout {
             count,
             first,
-            _claim: claim,
+            _reservation: reservation,
         })
     }
 

@@ -95,7 +95,7 @@ impl Processes {
             .ok()
             .filter(|count| (1..=NODES_MAX).contains(count))
             .ok_or_else(|| ChaosError(format!("a run has 1 to {NODES_MAX} nodes, not {count}")))?;
-        let layout = Layout::claim(count)?;
+        let layout = Layout::reserve(count)?;
         let mut nodes = Vec::new();
         let mut children = Vec::new();
         let mut forwards = Vec::new();

@@ -91,7 +91,7 @@ impl Host {
 impl Status {
     fn link_at(&self, gate: Gate) -> Link {
         if self.is_powered_off || self.blocks(gate) {
-            Link::Cut
+            Link::Partitioned
         } else {
             self.link
         }
@@ -177,8 +177,8 @@ impl Relay {
         let is_open = {
             let status = host.status.lock();
             host.publish(&status);
-            let is_cut = |(gate, _): &(Gate, Forward)| status.link_at(*gate) == Link::Cut;
-            status.pid.is_some() || host.forwards.iter().all(is_cut)
+            let is_partitioned = |(gate, _): &(Gate, Forward)| status.link_at(*gate) == Link::Partitioned;
+            status.pid.is_some() || host.forwards.iter().all(is_partitioned)
         };
         if !is_open {
             listeners.shutdown().await;

@@ -70,7 +70,7 @@ pub(crate) fn silent_clients(
                 || (is_steady(span)
                     && peer.writing_seconds * WRITE_INTERVAL_MS_MAX >= span.end - span.start
                     && has_work(history, peer, since_ms)
-                    && !is_relieved(history, peer, since_ms))
+                    && !has_been_replaced(history, peer, since_ms))
         });
         if let Some(span) = wrote.filter(|span| span.end < since_ms) {
             return Some(format!(
@@ -145,7 +145,7 @@ fn has_work(history: &History, producer: &Peer, since_ms: RunMs) -> bool {
 /// Returns whether, in a consuming process, other producers have taken over all topics of
 /// `producer` since `since_ms`. Kafka Streams has a producer for each thread, and a rebalance can
 /// leave a thread without a task.
-fn is_relieved(history: &History, producer: &Peer, since_ms: RunMs) -> bool {
+fn has_been_replaced(history: &History, producer: &Peer, since_ms: RunMs) -> bool {
     let mut own = BTreeSet::new();
     let mut continued = BTreeSet::new();
     for (partition, traffic) in &history.partitions {

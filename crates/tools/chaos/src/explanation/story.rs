@@ -193,7 +193,7 @@ fn add_context(
                 && is_relevant(step)
                 && shapes.insert((&step.lane, step.text.replace(char::is_numeric, "")))
         });
-        let room = STEPS_MAX.saturating_sub(steps.len()).min(STEPS_MAX / 4);
-        steps.extend(candidates.take(room).cloned());
+        let free = STEPS_MAX.saturating_sub(steps.len()).min(STEPS_MAX / 4);
+        steps.extend(candidates.take(free).cloned());
     }
 }

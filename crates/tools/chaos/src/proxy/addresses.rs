@@ -97,7 +97,7 @@ impl Rewriter<'_> {
         let mut response = decode_response::<R>(version, self.body.clone())
             .map_err(|error| format!("{}: {error}", R::API.name()))?;
         let mut is_changed = false;
-        let mut stranger = None;
+        let mut unknown_broker = None;
         visit(&mut response, &mut |id, host, port| {
             match self.ports.get(&id.0) {
                 // No address to replace: the entry is an error, a field that this version lacks, or
@@ -106,10 +106,10 @@ impl Rewriter<'_> {
                 Some(own) => {
                     (*host, *port, is_changed) = (self.host.to_string().into(), (*own).into(), true)
                 }
-                None => stranger = Some(id.0),
+                None => unknown_broker = Some(id.0),
             }
         });
-        if let Some(id) = stranger {
+        if let Some(id) = unknown_broker {
             return Err(format!("broker {id} is not one of the tested nodes"));
         }
         if !is_changed {

@@ -1,7 +1,7 @@
 //! Forwards and records the frames of one client connection.
 //!
 //! ```text
-//! client ◄──► frames, recorded ◄──► the link, cut or slow ◄──► node
+//! client ◄──► frames, recorded ◄──► simulated network ◄──► node
 //! ```
 //! Frames are recorded on the client's side of the simulated network, so the recorded times are the
 //! times that the client sees.

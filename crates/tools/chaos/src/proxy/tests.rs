@@ -33,7 +33,7 @@ async fn start() -> (Proxy, TcpSocket) {
         is_controller: false,
     };
     (
-        Proxy::start(&[node], Clock::start(), Entrance::default())
+        Proxy::start(&[node], Clock::start(), ListenerOptions::default())
             .await
             .unwrap(),
         socket,

@@ -25,10 +25,10 @@ use crate::fault::Moment;
 
 /// The request or response that a trap waits for, and what the trap does with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Bait {
+pub(crate) enum Trigger {
     /// Holds the next write.
     Write,
-    /// Holds back all Fetch requests until the trap is released. This bait never triggers the trap.
+    /// Holds back all Fetch requests until the trap is released. No request is caught.
     Fetches,
     /// Holds the next request that advances a group's offsets. In a transaction, that is
     /// TxnOffsetCommit for `BeforeCommit`, and EndTxn for `AfterCommit`.
@@ -68,7 +68,7 @@ pub(super) enum Tampering {
 }
 
 pub(crate) struct Trap {
-    bait: Bait,
+    trigger: Trigger,
     state: watch::Sender<State>,
 }
 
@@ -83,15 +83,15 @@ struct State {
 }
 
 impl Trap {
-    pub(super) fn new(bait: Bait) -> Trap {
+    pub(super) fn new(trigger: Trigger) -> Trap {
         Trap {
-            bait,
+            trigger,
             state: watch::Sender::default(),
         }
     }
 
     /// Waits until a request or response has triggered the trap. Cancel-safe.
-    pub(crate) async fn sprung(&self) -> Option<Catch> {
+    pub(crate) async fn triggered(&self) -> Option<Catch> {
         self.state
             .subscribe()
             .wait_for(|state| state.catch.is_some())
@@ -130,21 +130,21 @@ impl Trap {
             }
             _ => false,
         };
-        let is_bait = match self.bait {
-            Bait::CommitAheadOfWrite if api == Api::Produce => {
+        let is_trigger = match self.trigger {
+            Trigger::CommitAheadOfWrite if api == Api::Produce => {
                 self.state
                     .send_modify(|state| _ = state.writers.insert(pid));
                 return self.released(pid).await == Release::All;
             }
-            Bait::CommitAheadOfWrite => {
+            Trigger::CommitAheadOfWrite => {
                 is_commit(Moment::AfterCommit) && self.state.borrow().writers.contains(&pid)
             }
-            Bait::Commit(moment) => is_commit(moment),
-            Bait::Write => api == Api::Produce,
-            Bait::Rejection { is_transactional } => {
+            Trigger::Commit(moment) => is_commit(moment),
+            Trigger::Write => api == Api::Produce,
+            Trigger::Rejection { is_transactional } => {
                 if api == Api::Produce
                     && let Some(after) = bytes_after_first_batch(version, &body, is_transactional)
-                    && self.spring(Catch { pid, api })
+                    && self.trigger(Catch { pid, api })
                 {
                     // Flip a bit of the batch, so that it fails its checksum and the broker really
                     // stores nothing.
@@ -153,11 +153,11 @@ impl Trap {
                 }
                 false
             }
-            Bait::Fetches if api == Api::Fetch => return self.released(pid).await == Release::All,
-            Bait::Fetches | Bait::LostAck | Bait::RetriableError => false,
+            Trigger::Fetches if api == Api::Fetch => return self.released(pid).await == Release::All,
+            Trigger::Fetches | Trigger::LostAck | Trigger::RetriableError => false,
         };
-        !(is_bait
-            && self.spring(Catch { pid, api })
+        !(is_trigger
+            && self.trigger(Catch { pid, api })
             && self.released(pid).await == Release::Nothing)
     }
 
@@ -182,10 +182,10 @@ impl Trap {
                     is_first
                 })
         };
-        match self.bait {
-            Bait::Rejection { .. } => replaced(ErrorCode::CorruptMessage, ErrorCode::InvalidRecord),
-            Bait::LostAck if is_first_success() => Tampering::Close,
-            Bait::RetriableError if is_first_success() => match api {
+        match self.trigger {
+            Trigger::Rejection { .. } => replaced(ErrorCode::CorruptMessage, ErrorCode::InvalidRecord),
+            Trigger::LostAck if is_first_success() => Tampering::Close,
+            Trigger::RetriableError if is_first_success() => match api {
                 Api::Produce => replaced(ErrorCode::None, ErrorCode::RequestTimedOut),
                 _ => replaced(ErrorCode::None, ErrorCode::CoordinatorNotAvailable),
             },
@@ -195,7 +195,7 @@ impl Trap {
 
     /// Triggers the trap, unless it was already triggered or released. Returns whether this call
     /// triggered it.
-    fn spring(&self, catch: Catch) -> bool {
+    fn trigger(&self, catch: Catch) -> bool {
         self.state.send_if_modified(|state| {
             let is_first = state.catch.is_none() && state.release.is_none();
             if is_first {

@@ -14,7 +14,7 @@ use crate::{
     feed,
     finding::FindingKind,
     outcome::Injected,
-    proxy::{Bait, Catch, Release, SetTrap},
+    proxy::{Trigger, Catch, Release, SetTrap},
 };
 
 /// How long to wait for a client's next commit. Longer than the default interval of automatic
@@ -75,19 +75,19 @@ struct Aim<'a> {
 impl<'a> Aim<'a> {
     async fn disturb(&self, disturbance: Disturbance) -> Result<Strike> {
         let engine = self.engine;
-        let bait = match disturbance {
+        let trigger = match disturbance {
             Disturbance::Poison => return self.poison().await,
-            Disturbance::LostAck => Bait::LostAck,
-            Disturbance::RetriableError => Bait::RetriableError,
-            Disturbance::AbortableError => Bait::Rejection {
+            Disturbance::LostAck => Trigger::LostAck,
+            Disturbance::RetriableError => Trigger::RetriableError,
+            Disturbance::AbortableError => Trigger::Rejection {
                 is_transactional: true,
             },
-            Disturbance::Rejection => Bait::Rejection {
+            Disturbance::Rejection => Trigger::Rejection {
                 is_transactional: false,
             },
-            Disturbance::Rebalance => Bait::Commit(Moment::BeforeCommit),
+            Disturbance::Rebalance => Trigger::Commit(Moment::BeforeCommit),
         };
-        let Some((trap, catch)) = self.catch(bait, TRAP_LIMIT).await else {
+        let Some((trap, catch)) = self.catch(trigger, TRAP_LIMIT).await else {
             return Ok(missed());
         };
         let injected = self.announce(self.instance_of(catch.pid), "");
@@ -108,10 +108,10 @@ impl<'a> Aim<'a> {
         engine.sleep(self.fault.duration).await;
         // Wait until the application commits past the rejected write. Before that, a restart or
         // rebalance would redeliver the input and hide a lost output.
-        if matches!(bait, Bait::Rejection { .. }) && self.has_committed() {
+        if matches!(trigger, Trigger::Rejection { .. }) && self.has_committed() {
             drop(trap);
             drop(
-                self.catch(Bait::Commit(Moment::AfterCommit), TRAP_LIMIT)
+                self.catch(Trigger::Commit(Moment::AfterCommit), TRAP_LIMIT)
                     .await,
             );
         }
@@ -247,7 +247,7 @@ impl<'a> Aim<'a> {
     async fn wait_for(&self, moment: Moment) -> Option<(SetTrap<'a>, Catch)> {
         let in_use = self.engine.proxy.in_use();
         if in_use.groups.is_empty() && !self.has_committed() {
-            return self.catch(Bait::Write, COMMIT_INTERVAL).await;
+            return self.catch(Trigger::Write, COMMIT_INTERVAL).await;
         }
         if moment == Moment::AfterCommit {
             self.prepare_commit(in_use.has_acknowledgement).await;
@@ -255,17 +255,17 @@ impl<'a> Aim<'a> {
         // If the preferred request does not come in time, the fault hits at the application's next
         // commit.
         let (preferred, moment) = match moment {
-            Moment::BeforeWrite => (Some(Bait::Write), Moment::BeforeCommit),
+            Moment::BeforeWrite => (Some(Trigger::Write), Moment::BeforeCommit),
             Moment::BeforeCommit => (None, moment),
-            Moment::AfterCommit => (Some(Bait::CommitAheadOfWrite), moment),
+            Moment::AfterCommit => (Some(Trigger::CommitAheadOfWrite), moment),
         };
-        if let Some(bait) = preferred.filter(|_| in_use.has_acknowledgement)
-            && let Some(caught) = self.catch(bait, COMMIT_INTERVAL).await
+        if let Some(trigger) = preferred.filter(|_| in_use.has_acknowledgement)
+            && let Some(caught) = self.catch(trigger, COMMIT_INTERVAL).await
         {
             return Some(caught);
         }
         self.catch(
-            Bait::Commit(moment),
+            Trigger::Commit(moment),
             if self.has_committed() {
                 TRAP_LIMIT
             } else {
@@ -278,7 +278,7 @@ impl<'a> Aim<'a> {
     /// Arranges that the next commit covers records that are still being processed. First lets one
     /// commit pass, because the first commit after an outage may cover only finished work.
     async fn prepare_commit(&self, has_output: bool) {
-        let commit = Bait::Commit(Moment::AfterCommit);
+        let commit = Trigger::Commit(Moment::AfterCommit);
         if self.catch(commit, COMMIT_INTERVAL).await.is_none() {
             return;
         }
@@ -299,17 +299,17 @@ impl<'a> Aim<'a> {
             .unwrap_or(AUTO_COMMIT_MS);
         let hold = Duration::from_millis(interval_ms * (AUTO_COMMIT_MS / interval_ms).max(1));
         if hold <= COMMIT_INTERVAL {
-            let _held = proxy.set_trap(Bait::Fetches);
+            let _held = proxy.set_trap(Trigger::Fetches);
             self.engine.sleep(hold.saturating_sub(BACKLOG_LEAD)).await;
         }
     }
 
-    async fn catch(&self, bait: Bait, limit: Duration) -> Option<(SetTrap<'a>, Catch)> {
-        let trap = self.engine.proxy.set_trap(bait);
+    async fn catch(&self, trigger: Trigger, limit: Duration) -> Option<(SetTrap<'a>, Catch)> {
+        let trap = self.engine.proxy.set_trap(trigger);
         self.engine.on_fault_begun();
         let catch = tokio::select! {
             biased;
-            sprung = timeout(limit, trap.sprung()) => sprung.ok()??,
+            triggered = timeout(limit, trap.triggered()) => triggered.ok()??,
             () = self.engine.stop.cancelled() => return None,
         };
         Some((trap, catch))

@@ -218,7 +218,7 @@ impl Injection<'_> {
                 let frozen = join_all(nodes.iter().map(|node| cluster.set_frozen(*node, true)));
                 frozen.await.into_iter().collect()
             }
-            Action::Cut { .. } => self.set_link(fault, nodes[0], Link::Cut).await,
+            Action::Partition { .. } => self.set_link(fault, nodes[0], Link::Partitioned).await,
             Action::Block(block) => cluster.set_block(nodes[0], Some(block)).await,
             Action::Delay => {
                 let link = Link::Delayed(fault.latency);
@@ -261,7 +261,7 @@ impl Injection<'_> {
                 State::Running | State::Exited(_) | State::Absent => Ok(()),
             },
             Action::Block(_) => cluster.set_block(node, None).await,
-            Action::Cut { .. } | Action::Delay => self.set_link(fault, node, Link::Healthy).await,
+            Action::Partition { .. } | Action::Delay => self.set_link(fault, node, Link::Healthy).await,
             Action::Offered | Action::Disturb(_) => Ok(()),
         }
     }
@@ -270,7 +270,7 @@ impl Injection<'_> {
         let between_nodes = self.engine.cluster.set_link(node, link).await;
         if !matches!(
             fault.kind.action,
-            Action::Cut {
+            Action::Partition {
                 from_clients: false
             }
         ) {
@@ -291,7 +291,7 @@ impl Injection<'_> {
             | Action::Offered
             | Action::Disturb(_) => return None,
             Action::Delay if !engine.cluster.supports_delay() => &engine.proxy.bootstrap(),
-            Action::Freeze | Action::Cut { .. } | Action::Delay => engine.address(node)?,
+            Action::Freeze | Action::Partition { .. } | Action::Delay => engine.address(node)?,
         };
         let config = ClientConfig {
             bootstrap: ClientConfig::from_list(address).bootstrap,

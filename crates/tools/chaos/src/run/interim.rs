@@ -143,8 +143,8 @@ impl<'a> InterimCheck<'a> {
             }
         }
         let lost = audit.passed_over(&before_pause);
-        let is_prompt = first_half != before_pause && audit.missing(&first_half) == lost;
-        if lost.is_empty() || !is_prompt || !self.are_committed(&lost).await {
+        let are_others_on_time = first_half != before_pause && audit.missing(&first_half) == lost;
+        if lost.is_empty() || !are_others_on_time || !self.are_committed(&lost).await {
             return Ok(());
         }
         supervise::stop_all(engine).await;

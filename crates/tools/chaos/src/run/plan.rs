@@ -392,10 +392,10 @@ fn obstacle(kind: &Kind, cluster: &dyn Cluster) -> Option<String> {
         Action::Block(_) if !cluster.supports_blocks() => {
             Some("only the nodes that ottla chaos starts itself have this fault".to_owned())
         }
-        Action::Cut { .. } if cluster.nodes().len() < 2 => {
+        Action::Partition { .. } if cluster.nodes().len() < 2 => {
             Some("the cluster has only one node".to_owned())
         }
-        Action::Cut { .. } => cluster.cut_obstacle(),
+        Action::Partition { .. } => cluster.partition_obstacle(),
         Action::Wipe => cluster.wipe_obstacle(),
         Action::Halt(_)
         | Action::Freeze

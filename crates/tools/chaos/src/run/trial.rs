@@ -45,7 +45,7 @@ const STAGES_MAX: usize = 5;
 const STATE_TOPICS: [&str; 2] = ["changelog", "repartition"];
 
 /// Where a trial's faults come from.
-pub(super) enum Course<'a> {
+pub(super) enum FaultSource<'a> {
     /// No faults, for a baseline. The input is spread over this time, and the remaining input is
     /// then sent at once.
     Baseline(Duration),
@@ -65,7 +65,7 @@ impl Trial<'_> {
     /// Returns the application's output, if the plan has a baseline.
     pub(super) async fn run(
         &self,
-        course: Course<'_>,
+        fault_source: FaultSource<'_>,
         outcome: &mut Outcome,
     ) -> Result<Option<Tally>> {
         let engine = self.engine;
@@ -89,7 +89,7 @@ impl Trial<'_> {
             pending().await
         };
         let drained = tokio::select! {
-            drained = self.exercise(course, &mut audits, outcome) => drained,
+            drained = self.exercise(fault_source, &mut audits, outcome) => drained,
             never = supervised => never,
             never = drain::track_lag(engine, &mut lag) => match never {},
         };
@@ -110,7 +110,7 @@ impl Trial<'_> {
     /// Plays the faults, and lets the application finish its work unless it has failed.
     async fn exercise(
         &self,
-        course: Course<'_>,
+        fault_source: FaultSource<'_>,
         audits: &mut [Audit<'_>],
         outcome: &mut Outcome,
     ) -> Result<Work> {
@@ -121,15 +121,15 @@ impl Trial<'_> {
         let mut source = self.source();
         let faults = async {
             let _finish = finish_feed.drop_guard_ref();
-            let is_healthy = match course {
-                Course::Baseline(span) => {
+            let is_healthy = match fault_source {
+                FaultSource::Baseline(span) => {
                     let has_begun = engine.wait_for_traffic().await.is_ok();
                     if has_begun && !engine.plan.feeds.is_empty() {
                         engine.sleep(span).await;
                     }
                     has_begun
                 }
-                Course::Rounds(rounds) => {
+                FaultSource::Rounds(rounds) => {
                     let has_failed = async |so_far: &Outcome| {
                         let has_failed = interim.has_failed(audits, &mut source, so_far).await?;
                         if has_failed {
@@ -139,7 +139,7 @@ impl Trial<'_> {
                     };
                     engine.play(rounds, has_failed, outcome).await
                 }
-                Course::OnCall(service) => on_call::serve(engine, service, outcome).await,
+                FaultSource::OnCall(service) => on_call::serve(engine, service, outcome).await,
             };
             if is_healthy && !failed_early.is_cancelled() && engine.proxy.has_traffic() {
                 engine.progress("waiting for the application to catch up");

@@ -163,7 +163,7 @@ pub(super) async fn client_address(
 
 /// Returns the reason why disconnecting a node from its Docker networks would not partition it from
 /// the other nodes, or `None` if it would.
-pub(super) fn cut_obstacle(container: &Container, server: &ServerConfig) -> Option<String> {
+pub(super) fn partition_obstacle(container: &Container, server: &ServerConfig) -> Option<String> {
     let name = container.name();
     let listeners = &server.listeners;
     let mode = text(&container.0["HostConfig"]["NetworkMode"]);
