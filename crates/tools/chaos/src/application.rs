@@ -198,10 +198,10 @@ impl Application {
         let mut groups = BTreeSet::new();
         loop {
             let count = members.len();
-            for &[pid, parent, group] in &processes {
-                if self.groups.contains(&group) || members.contains(&parent) {
-                    members.insert(pid);
-                    groups.insert(group);
+            for process in &processes {
+                if self.groups.contains(&process.group) || members.contains(&process.parent) {
+                    members.insert(process.pid);
+                    groups.insert(process.group);
                 }
             }
             if members.len() == count {
@@ -266,19 +266,25 @@ pub(crate) fn is_alive(pid: u32) -> bool {
         .is_some_and(|(_, fields)| !fields.starts_with('Z'))
 }
 
-/// Returns `[pid, parent, process group]` of each process that is not a zombie (proc_pid_stat(5)).
-fn live_processes() -> io::Result<Vec<[i32; 3]>> {
+struct ProcessIds {
+    pid: i32,
+    parent: i32,
+    group: i32,
+}
+
+/// Returns the ids of each process that is not a zombie (proc_pid_stat(5)).
+fn live_processes() -> io::Result<Vec<ProcessIds>> {
     let parse = |entry: fs::DirEntry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
         let stat = fs::read(entry.path().join("stat")).ok()?;
         let stat = String::from_utf8_lossy(&stat);
         let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
         fields.next().filter(|state| *state != "Z")?;
-        Some([
+        Some(ProcessIds {
             pid,
-            fields.next()?.parse().ok()?,
-            fields.next()?.parse().ok()?,
-        ])
+            parent: fields.next()?.parse().ok()?,
+            group: fields.next()?.parse().ok()?,
+        })
     };
     Ok(fs::read_dir("/proc")?.flatten().filter_map(parse).collect())
 }

@@ -187,8 +187,10 @@ impl Outcome {
             cut_short,
         } = self.shrinking.as_ref()?;
         let faults = Vec::from_iter(self.rounds.iter().map(|round| format!("`{round}`")));
-        let result = match faults_after { 0 if self.faults.is_empty() => "It needs no fault at all".to_owned(),
-0 => "It needs no fault at all, unless this run has left bad state behind, which --reset must remove".to_owned(),
+        let caveat = "unless this run has left bad state behind, which --reset must remove";
+        let result = match faults_after {
+            0 if self.faults.is_empty() => "It needs no fault at all".to_owned(),
+            0 => format!("It needs no fault at all, {caveat}"),
             count => format!(
                 "Shrinking left {count} of the {faults_before} faults: {}",
                 faults.join(", then ")
@@ -281,17 +283,16 @@ impl Outcome {
             else {
                 continue;
             };
-            (property.status, property.remark) = match worst.severity {
-                Severity::Failure => (Status::Failed, None),
-                _ if excused.contains(&worst.kind) => (
-                    Status::NotChecked,
-                    Some("the machine was starved".to_owned()),
-                ),
-                _ => (
-                    Status::Allowed,
-                    Some(format!("it does not hold: {}", worst.kind)),
-                ),
-            };
+            if worst.severity == Severity::Failure {
+                property.status = Status::Failed;
+                property.remark = None;
+            } else if excused.contains(&worst.kind) {
+                property.status = Status::NotChecked;
+                property.remark = Some("the machine was starved".to_owned());
+            } else {
+                property.status = Status::Allowed;
+                property.remark = Some(format!("it does not hold: {}", worst.kind));
+            }
         }
     }
 

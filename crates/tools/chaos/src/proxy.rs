@@ -36,7 +36,7 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::{sync::DropGuard, task::TaskTracker};
 
-pub(crate) use self::trap::{Trigger, Catch, Release};
+pub(crate) use self::trap::{Catch, Release, Trigger};
 use self::{
     connection::Shared,
     listener::{Listener, Port},
@@ -123,7 +123,11 @@ impl Drop for SetTrap<'_> {
 
 impl Proxy {
     /// Listens for each of `nodes` that is a broker. The nodes need not be up.
-    pub(crate) async fn start(nodes: &[Node], clock: Clock, options: ListenerOptions) -> Result<Proxy> {
+    pub(crate) async fn start(
+        nodes: &[Node],
+        clock: Clock,
+        options: ListenerOptions,
+    ) -> Result<Proxy> {
         let mut brokers = Vec::new();
         for node in nodes {
             if let Some(address) = node.address.clone() {

@@ -328,8 +328,9 @@ impl Cluster for Compose {
     }
 
     fn partition_obstacle(&self) -> Option<String> {
-        let obstacle =
-            |member: &Member| discovery::partition_obstacle(&member.container, &member.configured.server);
+        let obstacle = |member: &Member| {
+            discovery::partition_obstacle(&member.container, &member.configured.server)
+        };
         self.members
             .iter()
             .find_map(obstacle)

@@ -177,7 +177,8 @@ impl Relay {
         let is_open = {
             let status = host.status.lock();
             host.publish(&status);
-            let is_partitioned = |(gate, _): &(Gate, Forward)| status.link_at(*gate) == Link::Partitioned;
+            let is_partitioned =
+                |(gate, _): &(Gate, Forward)| status.link_at(*gate) == Link::Partitioned;
             status.pid.is_some() || host.forwards.iter().all(is_partitioned)
         };
         if !is_open {
@@ -263,7 +264,8 @@ async fn forward(mut inbound: TcpStream, bound: SocketAddr, mut route: Route) {
     let Ok(mut outbound) = TcpStream::connect(bound).await else {
         return;
     };
-    let _ = (inbound.set_nodelay(true), outbound.set_nodelay(true));
+    let _ = inbound.set_nodelay(true);
+    let _ = outbound.set_nodelay(true);
     let (mut requests, mut to_source) = inbound.split();
     let (mut responses, mut to_target) = outbound.split();
     // Let each direction end independently, so that a failed write of a request does not drop

@@ -11,6 +11,9 @@ use crate::{
 const CLUSTER_FAULT: &str = "No client setting prevents this. Unless the faults exceeded what the \
     cluster promises to survive, it is a bug in Ottla: please report it with this run's files.";
 
+const END_TRANSACTION_ON_SIGTERM: &str =
+    "Commit or abort on SIGTERM. A lower transaction timeout shortens the block after a crash.";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Problem {
     Lost { acks: i16, durability: Durability },
@@ -207,40 +210,71 @@ impl Problem {
             ..
         } = settings;
         Some(match self {
-            Problem::Lost { acks: -1, durability } => durability.explain().1.to_owned(),
-            Problem::Lost { durability: Durability::Full, .. } | Problem::RiskyAcks => format!("Set {acks_all}."),
-            Problem::Lost { durability, .. } => format!("Set {acks_all}. {}", durability.explain().1),
-            Problem::Duplicated { is_idempotent: true }
-            | Problem::Reordered { is_idempotent: true } => CLUSTER_FAULT.to_owned(),
+            Problem::Lost {
+                acks: -1,
+                durability,
+            } => durability.explain().1.to_owned(),
+            Problem::Lost {
+                durability: Durability::Full,
+                ..
+            }
+            | Problem::RiskyAcks => format!("Set {acks_all}."),
+            Problem::Lost { durability, .. } => {
+                format!("Set {acks_all}. {}", durability.explain().1)
+            }
+            Problem::Duplicated {
+                is_idempotent: true,
+            }
+            | Problem::Reordered {
+                is_idempotent: true,
+            } => CLUSTER_FAULT.to_owned(),
             Problem::HangingTransaction => format!(
-                "Find it with `ottla transaction list --hanging`, and end it with `ottla transaction abort`. {CLUSTER_FAULT}"
+                "Find it with `ottla transaction list --hanging`, and end it with \
+                 `ottla transaction abort`. {CLUSTER_FAULT}"
             ),
             Problem::DuplicatedInNewEpoch => {
-                format!("Raise {} to outlast a failover, or use transactions.", settings.delivery_timeout)
+                format!(
+                    "Raise {} to outlast a failover, or use transactions.",
+                    settings.delivery_timeout
+                )
             }
-            Problem::Duplicated { .. } | Problem::Reordered { .. } | Problem::ReorderedAcrossKeys | Problem::RiskyRetries => {
+            Problem::Duplicated { .. }
+            | Problem::Reordered { .. }
+            | Problem::ReorderedAcrossKeys
+            | Problem::RiskyRetries => {
                 format!("Set {idempotence}. It needs {acks_all}.")
             }
             Problem::Skipped(Skip::BeforeFirstCommit) => {
-                format!("Set {}, and do not seek to the end.", settings.reset_earliest)
+                format!(
+                    "Set {}, and do not seek to the end.",
+                    settings.reset_earliest
+                )
             }
-            Problem::Skipped(_) | Problem::Resent | Problem::Redelivered | Problem::WriteGap { .. } => return None,
+            Problem::Skipped(_)
+            | Problem::Resent
+            | Problem::Redelivered
+            | Problem::WriteGap { .. } => return None,
             Problem::AbortedDelivered => format!("Set {}.", settings.read_committed),
-            Problem::OpenTransaction => {
-                "Commit or abort on SIGTERM. A lower transaction timeout shortens the block after a crash.".to_owned()
-            }
+            Problem::OpenTransaction => END_TRANSACTION_ON_SIGTERM.to_owned(),
             Problem::OffsetsOutsideTransaction => {
                 "Send the offsets to the transaction, and commit them in no other way.".to_owned()
             }
             Problem::Abandoned => format!(
-                "Check the result of every send, flush before exiting, and raise {} to outlast a failover.",
+                "Check the result of every send, flush before exiting, and raise {} to outlast a \
+                 failover.",
                 settings.delivery_timeout
             ),
             Problem::StalledOnLeader => format!("Lower {}.", settings.request_timeout),
             Problem::StalledOnGroup => match peer.session_timeout_ms {
-                Some(ms) => format!("Lower {} (now {ms} ms; brokers accept 6 s by default).", settings.session_timeout),
+                Some(ms) => format!(
+                    "Lower {} (now {ms} ms; brokers accept 6 s by default).",
+                    settings.session_timeout
+                ),
                 None => "Lower the group's consumer.session.timeout.ms, and the brokers' \
-                    group.consumer.min.session.timeout.ms.".to_owned(), }, })
+                    group.consumer.min.session.timeout.ms."
+                    .to_owned(),
+            },
+        })
     }
 }
 

@@ -65,13 +65,18 @@ pub(crate) fn silent_clients(
         span.end - span.start >= STEADY_MS_MIN && span.end + PAUSE_MS_MAX >= faults.start
     };
     let silence = |peer: &Peer| {
-        let wrote = peer.wrote.as_ref().filter(|span| {
-            peer.has_failed_write
-                || (is_steady(span)
-                    && peer.writing_seconds * WRITE_INTERVAL_MS_MAX >= span.end - span.start
-                    && has_work(history, peer, since_ms)
-                    && !has_been_replaced(history, peer, since_ms))
-        });
+        let should_write = |span: &&Range<RunMs>| {
+            let writes_often =
+                peer.writing_seconds * WRITE_INTERVAL_MS_MAX >= span.end - span.start;
+            is_steady(span)
+                && writes_often
+                && has_work(history, peer, since_ms)
+                && !has_been_replaced(history, peer, since_ms)
+        };
+        let wrote = peer
+            .wrote
+            .as_ref()
+            .filter(|span| peer.has_failed_write || should_write(span));
         if let Some(span) = wrote.filter(|span| span.end < since_ms) {
             return Some(format!(
                 "{} has written nothing since {}",

@@ -21,6 +21,14 @@ use crate::{
 /// waiting for a leader or a group that long.
 const LONG_STALL_MS: u64 = 8_000;
 
+/// The settings of a producer that its requests show.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ProducerKind {
+    acks: i16,
+    is_idempotent: bool,
+    is_transactional: bool,
+}
+
 pub(super) struct Report<'a> {
     pub peer: &'a Peer,
     pub faults: &'a [Window],
@@ -39,7 +47,7 @@ pub(super) struct Report<'a> {
     pub abandoned: BTreeMap<u64, (&'a TopicPartition, &'a Attempt)>,
     /// For each kind of producer that the client has used: the time of its first write, and its
     /// number of records.
-    producers: BTreeMap<(i16, bool, bool), (RunMs, u64)>,
+    producers: BTreeMap<ProducerKind, (RunMs, u64)>,
     tallies: BTreeMap<Problem, Tally>,
     stalls_ms: Vec<Option<u64>>,
     /// The longest wait that explains a stall, by its cause and the index of the fault.
@@ -93,7 +101,11 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn produced(&mut self, sent: &Attempt) {
-        let key = (sent.acks, sent.is_idempotent(), sent.is_transactional);
+        let key = ProducerKind {
+            acks: sent.acks,
+            is_idempotent: sent.is_idempotent(),
+            is_transactional: sent.is_transactional,
+        };
         let (first_ms, count) = self.producers.entry(key).or_insert((sent.sent_ms, 0));
         *first_ms = sent.sent_ms.min(*first_ms);
         *count += sent.count;
@@ -210,11 +222,12 @@ impl<'a> Report<'a> {
                     | Problem::ReorderedAcrossKeys
             )
         });
-        for ((acks, is_idempotent, _), (at_ms, count)) in self.producers.clone() {
+        for (producer, (at_ms, count)) in self.producers.clone() {
+            let acks = producer.acks;
             if acks != -1 && !has_lost {
                 self.add(Problem::RiskyAcks, count, at_ms, &|| format!("acks={acks}"));
             }
-            if acks != 0 && !is_idempotent && !has_retried {
+            if acks != 0 && !producer.is_idempotent && !has_retried {
                 self.add(Problem::RiskyRetries, count, at_ms, &String::new);
             }
         }
@@ -222,13 +235,12 @@ impl<'a> Report<'a> {
 
     fn roles(&self) -> Vec<String> {
         let mut roles = Vec::new();
-        for (acks, is_idempotent, is_transactional) in self.producers.keys() {
-            let acks = if *acks == -1 {
-                "all"
-            } else {
-                &acks.to_string()
+        for producer in self.producers.keys() {
+            let acks = match producer.acks {
+                -1 => "all".to_owned(),
+                acks => acks.to_string(),
             };
-            let kind = match (is_idempotent, is_transactional) {
+            let kind = match (producer.is_idempotent, producer.is_transactional) {
                 (_, true) => "transactional",
                 (true, false) => "idempotent",
                 (false, false) => "not idempotent",

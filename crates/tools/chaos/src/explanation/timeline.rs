@@ -259,12 +259,21 @@ impl<'a> Timeline<'a> {
             let is_same_client = last.is_some_and(|last| last.client == delivery.client);
             let text = match (is_same_client, start.cmp(&reached)) {
                 (true, Ordering::Equal) => return None,
-                (true, Ordering::Less) => format!("goes back from offset {reached} to {start} of {partition}"),
-                (true, Ordering::Greater) => format!("jumps from offset {reached} to {start} of {partition}"),
-                (false, Ordering::Equal) => format!("begins to read at offset {start} of {partition}"),
-                (false, _) => format!("begins at offset {start}; the previous reader had got to offset {reached} of {partition}"),
+                (true, Ordering::Less) => {
+                    format!("goes back from offset {reached} to {start} of {partition}")
+                }
+                (true, Ordering::Greater) => {
+                    format!("jumps from offset {reached} to {start} of {partition}")
+                }
+                (false, Ordering::Equal) => {
+                    format!("begins to read at offset {start} of {partition}")
+                }
+                (false, _) => format!(
+                    "begins at offset {start}; the previous reader had got to offset {reached} \
+                     of {partition}"
+                ),
             };
-Some(self.step(delivery.at_ms, delivery.client, EventKind::Position, &text))
+            Some(self.step(delivery.at_ms, delivery.client, EventKind::Position, &text))
         })
     }
 }

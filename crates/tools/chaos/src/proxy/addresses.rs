@@ -104,7 +104,9 @@ impl Rewriter<'_> {
                 // a fenced broker (ADR 41).
                 _ if host.is_empty() || *port == 0 => {}
                 Some(own) => {
-                    (*host, *port, is_changed) = (self.host.to_string().into(), (*own).into(), true)
+                    *host = self.host.to_string().into();
+                    *port = (*own).into();
+                    is_changed = true;
                 }
                 None => unknown_broker = Some(id.0),
             }

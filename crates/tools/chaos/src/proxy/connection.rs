@@ -87,7 +87,8 @@ pub(super) async fn serve(
     mut node: TcpStream,
     route: &Route,
 ) {
-    let _ = (client.set_nodelay(true), node.set_nodelay(true));
+    let _ = client.set_nodelay(true);
+    let _ = node.set_nodelay(true);
     let pid = owner(shared, &client).await;
     // Refuse an unknown client: on the gateway address of a compose network, any container of the
     // host can connect.
@@ -228,7 +229,8 @@ impl Connection<'_> {
             let written = write_frame(client, rewritten.as_ref().unwrap_or(&frame)).await;
             let state = &mut *self.state.lock();
             if let Some(request) = request.filter(|_| !state.is_closed) {
-                let (mut recorder, now) = (self.shared.recorder.lock(), self.shared.clock.now());
+                let mut recorder = self.shared.recorder.lock();
+                let now = self.shared.clock.now();
                 match written {
                     Ok(()) => recorder.response(&mut state.session, &request, body, now),
                     Err(_) => recorder.unanswered(&state.session, &request, now),
@@ -254,7 +256,8 @@ impl Connection<'_> {
     fn close(&self, afterwards: Presence) {
         let state = &mut *self.state.lock();
         if !std::mem::replace(&mut state.is_closed, true) {
-            let (mut recorder, now) = (self.shared.recorder.lock(), self.shared.clock.now());
+            let mut recorder = self.shared.recorder.lock();
+            let now = self.shared.clock.now();
             // A close with a write in flight is not a clean close: the client has given up on that
             // write.
             let has_write = state

@@ -121,7 +121,8 @@ impl Listener {
                 _ = is_up.changed() => {}
                 accepted = port.accept() => match accepted {
                     Ok(client) => {
-                        let (stop, serving) = (self.shared.stop.clone(), self.clone().serve(client));
+                        let stop = self.shared.stop.clone();
+                        let serving = self.clone().serve(client);
                         self.shared.connections.spawn(stop.run_until_cancelled_owned(serving));
                     }
                     // Back off after an accept error, such as too many open files.

@@ -97,8 +97,8 @@ impl Recorder {
             }
             Api::JoinGroup => {
                 let join: JoinGroupRequest = decode(request, body)?;
-                self.joined(request, &join.group_id).session_timeout_ms =
-                    Some(join.session_timeout_ms);
+                let peer = self.joined(request, &join.group_id);
+                peer.session_timeout_ms = Some(join.session_timeout_ms);
                 Detail::Join(join.group_id.to_string())
             }
             Api::Heartbeat => {

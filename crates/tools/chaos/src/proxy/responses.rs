@@ -31,6 +31,16 @@ const COMMIT_WAIT_MS_MIN: u64 = 100;
 const RESEND_BATCH_RECORDS_MAX: u64 = 100;
 const RECENT_RECORDS_MAX: usize = 100_000;
 
+/// One partition of an OffsetFetch response, in the same form for all versions.
+struct FetchedOffset<'a> {
+    group: &'a str,
+    topic_name: &'a str,
+    topic_id: u128,
+    partition: i32,
+    offset: i64,
+    error_code: i16,
+}
+
 fn decode<R: Request>(request: &Pending, body: Bytes) -> Result<R::Response, String> {
     decode_response::<R>(request.version, body).map_err(|error| error.to_string())
 }
@@ -294,60 +304,57 @@ impl Recorder {
     }
 
     fn offsets_fetched(&mut self, request: &Pending, group: &str, response: &OffsetFetchResponse) {
-        let mut found = Vec::new();
         for topic in &response.topics {
-            let rows = topic.partitions.iter();
-            let topic = (group, topic.name.as_str(), 0);
-            found.extend(rows.map(|row| {
-                (
-                    topic,
-                    row.partition_index,
-                    row.committed_offset,
-                    row.error_code,
-                )
-            }));
+            for row in &topic.partitions {
+                let fetched = FetchedOffset {
+                    group,
+                    topic_name: topic.name.as_str(),
+                    topic_id: 0,
+                    partition: row.partition_index,
+                    offset: row.committed_offset,
+                    error_code: row.error_code,
+                };
+                self.offset_fetched(request, &fetched);
+            }
         }
         for group in &response.groups {
             for topic in &group.topics {
-                let rows = topic.partitions.iter();
-                let topic = (
-                    group.group_id.as_str(),
-                    topic.name.as_str(),
-                    topic.topic_id.as_u128(),
-                );
-                found.extend(rows.map(|row| {
-                    (
-                        topic,
-                        row.partition_index,
-                        row.committed_offset,
-                        row.error_code,
-                    )
-                }));
+                for row in &topic.partitions {
+                    let fetched = FetchedOffset {
+                        group: group.group_id.as_str(),
+                        topic_name: topic.name.as_str(),
+                        topic_id: topic.topic_id.as_u128(),
+                        partition: row.partition_index,
+                        offset: row.committed_offset,
+                        error_code: row.error_code,
+                    };
+                    self.offset_fetched(request, &fetched);
+                }
             }
         }
-        for ((group, name, id), index, offset, error_code) in found {
-            let is_member = self.history.clients[request.client].joined.contains(group);
-            if let Ok(name) = self.topic(name, id)
-                && (is_member || offset >= 0)
-            {
-                let partition = TopicPartition::new(name, index);
-                if is_member && offset < 0 && error_code == 0 {
-                    let text =
-                        format!("finds no committed offset of group {group} for {partition}");
-                    self.history.record(
-                        request.sent_ms,
-                        Actor::Client(request.client),
-                        EventKind::Position,
-                        text,
-                    );
-                }
-                let groups = &mut self.traffic(&partition).groups;
-                let offsets = groups.entry(group.to_owned()).or_default();
-                offsets.is_consumed |= is_member;
-                if offset >= 0 && offsets.fetched.insert(offset) {
-                    self.charge(ENTRY_BYTES);
-                }
-            }
+    }
+
+    fn offset_fetched(&mut self, request: &Pending, fetched: &FetchedOffset<'_>) {
+        let FetchedOffset { group, offset, .. } = *fetched;
+        let is_member = self.history.clients[request.client].joined.contains(group);
+        let Ok(topic) = self.topic(fetched.topic_name, fetched.topic_id) else {
+            return;
+        };
+        if !is_member && offset < 0 {
+            return;
+        }
+        let partition = TopicPartition::new(topic, fetched.partition);
+        if offset < 0 && fetched.error_code == 0 {
+            let text = format!("finds no committed offset of group {group} for {partition}");
+            let actor = Actor::Client(request.client);
+            self.history
+                .record(request.sent_ms, actor, EventKind::Position, text);
+        }
+        let groups = &mut self.traffic(&partition).groups;
+        let offsets = groups.entry(group.to_owned()).or_default();
+        offsets.is_consumed |= is_member;
+        if offset >= 0 && offsets.fetched.insert(offset) {
+            self.charge(ENTRY_BYTES);
         }
     }
 

@@ -153,12 +153,13 @@ impl Trap {
                 }
                 false
             }
-            Trigger::Fetches if api == Api::Fetch => return self.released(pid).await == Release::All,
+            Trigger::Fetches if api == Api::Fetch => {
+                return self.released(pid).await == Release::All;
+            }
             Trigger::Fetches | Trigger::LostAck | Trigger::RetriableError => false,
         };
-        !(is_trigger
-            && self.trigger(Catch { pid, api })
-            && self.released(pid).await == Release::Nothing)
+        let is_caught = is_trigger && self.trigger(Catch { pid, api });
+        !is_caught || self.released(pid).await != Release::Nothing
     }
 
     /// Decides whether to forward, replace or drop a response. `body` is the response after its
@@ -183,7 +184,9 @@ impl Trap {
                 })
         };
         match self.trigger {
-            Trigger::Rejection { .. } => replaced(ErrorCode::CorruptMessage, ErrorCode::InvalidRecord),
+            Trigger::Rejection { .. } => {
+                replaced(ErrorCode::CorruptMessage, ErrorCode::InvalidRecord)
+            }
             Trigger::LostAck if is_first_success() => Tampering::Close,
             Trigger::RetriableError if is_first_success() => match api {
                 Api::Produce => replaced(ErrorCode::None, ErrorCode::RequestTimedOut),

@@ -14,7 +14,7 @@ use crate::{
     feed,
     finding::FindingKind,
     outcome::Injected,
-    proxy::{Trigger, Catch, Release, SetTrap},
+    proxy::{Catch, Release, SetTrap, Trigger},
 };
 
 /// How long to wait for a client's next commit. Longer than the default interval of automatic

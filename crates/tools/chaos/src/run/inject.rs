@@ -261,7 +261,9 @@ impl Injection<'_> {
                 State::Running | State::Exited(_) | State::Absent => Ok(()),
             },
             Action::Block(_) => cluster.set_block(node, None).await,
-            Action::Partition { .. } | Action::Delay => self.set_link(fault, node, Link::Healthy).await,
+            Action::Partition { .. } | Action::Delay => {
+                self.set_link(fault, node, Link::Healthy).await
+            }
             Action::Offered | Action::Disturb(_) => Ok(()),
         }
     }

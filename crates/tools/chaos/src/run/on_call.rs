@@ -38,7 +38,9 @@ type OnReady = dyn Fn(&BTreeMap<&'static str, String>);
 /// Serves calls until [`Call::Finish`] or an interrupt. Returns whether the cluster is healthy.
 pub(super) async fn serve(engine: &Engine<'_>, service: &Service, outcome: &mut Outcome) -> bool {
     (service.on_ready)(&engine.instances.environment);
-    let (mut calls, mut waiting, mut last) = (service.calls.lock().await, None, Ok(()));
+    let mut calls = service.calls.lock().await;
+    let mut waiting = None;
+    let mut last = Ok(());
     loop {
         if waiting.is_none() {
             waiting = engine

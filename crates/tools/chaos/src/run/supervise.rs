@@ -46,12 +46,19 @@ pub(super) async fn watch(engine: &Engine<'_>) -> Result<Infallible> {
             other => other,
         };
         match &ending {
-            Ending::Failed(how) if was_fenced => engine.find(FindingKind::Restarted,
-                format!("The application {how} after it had lost its partitions, its transaction or a write, and was started again.")),
+            Ending::Failed(how) if was_fenced => {
+                let description = format!(
+                    "The application {how} after it had lost its partitions, its transaction or \
+                     a write, and was started again."
+                );
+                engine.find(FindingKind::Restarted, description);
+            }
             _ => judge(engine, &ending),
         }
         let has_failed = ending != Ending::Finished;
-        if (has_failed && may_crash) || (was_fenced && (has_failed || engine.plan.is_service())) {
+        let is_allowed_crash = has_failed && may_crash;
+        let is_exit_after_fencing = was_fenced && (has_failed || engine.plan.is_service());
+        if is_allowed_crash || is_exit_after_fencing {
             restarts += 1;
             if restarts > RESTARTS_MAX {
                 return Err(ChaosError(format!(

@@ -257,11 +257,9 @@ impl Trial<'_> {
         let patience = self.engine.plan.checks.patience;
         // Without `--feed` the application produces its own input and the end offsets never stop
         // moving, so `ends` is not refreshed.
-        for _ in 1..if engine.plan.feeds.is_empty() {
-            1
-        } else {
-            STAGES_MAX
-        } {
+        let has_feeds = !engine.plan.feeds.is_empty();
+        let stages = if has_feeds { STAGES_MAX } else { 1 };
+        for _ in 1..stages {
             if !drain::wait_for_groups(engine, ends, patience).await? {
                 return Ok(false);
             }

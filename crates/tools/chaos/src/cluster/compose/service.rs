@@ -65,9 +65,12 @@ impl ComposeService {
         let template = containers
             .first()
             .filter(|found| discovery::server_arguments(found).is_none());
-        let template = template.cloned().ok_or_else(|| ChaosError(format!(
-            "project {project} has no container of an application named {name}: `docker compose up --no-start {name}` creates one"
-        )))?;
+        let Some(template) = template.cloned() else {
+            return Err(ChaosError(format!(
+                "project {project} has no container of an application named {name}: \
+                 `docker compose up --no-start {name}` creates one"
+            )));
+        };
         let network = template.networks().0.into_keys().next().unwrap_or_default();
         let gateways = docker
             .run(&[
