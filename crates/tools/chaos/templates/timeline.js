@@ -6,13 +6,13 @@ const outcome = JSON.parse(chart.dataset.outcome);
 const finding = outcome.findings.find((found) => found.severity === "failure");
 const runEnd = Math.max(outcome.duration_ms, 1);
 
-// Sizes in the units of the image. Row labels are left of LEFT.
+// Sizes in SVG units. The row labels take the first LEFT units of the width.
 const LEFT = 230;
 const WIDTH = 840;
 const ROW = 22;
 const DECADE = 36;
 const CHARACTER = 7;
-// Points that are further apart are not joined, so that an outage is a gap.
+// Points that are more than GAP_MS apart are not joined by a line, so that an outage shows as a gap.
 const GAP_MS = 2200;
 const PERIOD_MIN_MS = 10;
 const ENDINGS = ["sigkill", "exit"];
@@ -29,7 +29,7 @@ const LANE = [
 const ROUTINE = ["delivery", "write", "offset_commit", "transaction_commit"];
 
 let period = { from: 0, to: runEnd };
-// The top of the next row.
+// The y coordinate at which the next row is drawn.
 let y = 0;
 
 const clamp = (value, low, high) => Math.min(Math.max(value, low), high);
@@ -44,7 +44,7 @@ function add(tag, attributes, text = "", parent = chart) {
   return parent.appendChild(element);
 }
 
-// A long label keeps its end, where a partition's index is.
+// Draws a row label. A long label is shortened at its start, so that a partition's index stays visible.
 function label(left, style, text, top = y) {
   add("text", { x: left, y: top + 15, class: style }, text.length > 32 ? `…${text.slice(-31)}` : text);
 }
@@ -67,7 +67,7 @@ function bar(from, to, style, tooltip, text = "") {
   if (text && width >= CHARACTER * Math.min(text.length, 32)) label(x(from) + width / 2, "inside", text);
 }
 
-// Each kind has its own row, so a short fault needs no label.
+// Each kind of fault has its own labelled row, so the bar of a short fault needs no label.
 function drawFaults() {
   heading("Faults");
   const name = (fault) => `${fault.kind} ${fault.nodes.length ? `node ${fault.nodes}` : "app"}`;

@@ -15,7 +15,7 @@
     localStorage.setItem("theme", root.dataset.theme);
   });
 
-  // A reload would cancel the navigation that follows a form, such as the one that deletes the subject of the page.
+  // Live updates must not reload the page after a form was submitted, because that would cancel the form's navigation.
   let isSubmitting;
   addEventListener("pageshow", () => (isSubmitting = false));
   addEventListener("submit", (event) => {
@@ -55,13 +55,13 @@
       try {
         const response = await fetch(location.href, { signal: AbortSignal.timeout(REFRESH_TIMEOUT_MS) });
         if (isSubmitting) continue;
-        // The session has ended, or the subject of the page is gone.
+        // The session has ended, or the topic or group that the page shows was deleted.
         if (response.redirected || [401, 403, 404].includes(response.status)) return location.reload();
         const page = new DOMParser().parseFromString(await response.text(), "text/html");
         fresh = page.querySelector("[data-live]");
         if (fresh) patch(document.getElementById("outdated"), page.getElementById("outdated"));
       } catch {
-        // The node is unreachable, which the notice reports.
+        // The node is unreachable. The page shows a notice about that.
       }
       document.getElementById("stale").hidden = Boolean(fresh);
       if (fresh) patch(live, fresh);

@@ -59,7 +59,7 @@
   rows.querySelectorAll("[open]").forEach(showLocalTime);
   rows.addEventListener("toggle", ({ target }) => {
     showLocalTime(target);
-    // An open message would scroll away while the user reads it.
+    // Pause the live tail when the user expands a message, which would otherwise scroll away.
     if (live && target.open) running?.abort();
   }, { capture: true });
 

@@ -1,7 +1,7 @@
 // Guards the forms that write records.
 "use strict";
 
-// A double click would send duplicates.
+// Prevent a second submit, because a double click would send duplicate records.
 addEventListener("submit", ({ submitter }) => submitter?.setAttribute("disabled", ""));
-// The preview no longer shows what the user has asked for.
+// After an edit of the form, the preview is out of date and must not be confirmed.
 addEventListener("input", () => document.getElementById("confirm")?.closest("section").remove());

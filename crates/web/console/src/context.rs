@@ -33,14 +33,14 @@ pub(crate) struct Context {
     pub(crate) user: Option<String>,
     /// Whether the user logged in with the form, and can therefore log out.
     pub(crate) has_session: bool,
-    /// Whether the request has not been admitted, as on the login page.
+    /// Whether the request has no authenticated user yet, as on the login page.
     pub(crate) signed_out: bool,
-    /// Whether records and changes are available, subject to the ACLs.
+    /// Whether the user may see records and make changes at all. The ACLs still apply.
     pub(crate) full_access: bool,
     pub(crate) address: IpAddr,
     principal: Principal,
     image: Arc<Image>,
-    /// Why `image` may be out of date.
+    /// Why the metadata in `image` may be out of date. Unset while it is believed to be current.
     staleness: OnceLock<String>,
     /// The brokers that `image` lists as live, and that did not respond during this request.
     unreachable: OnceLock<Vec<i32>>,
@@ -48,12 +48,12 @@ pub(crate) struct Context {
     pub(crate) failed_disks: OnceLock<Vec<BrokerId>>,
     /// The brokers for which `image` has a replica on a full or demoted disk.
     pub(crate) full_disks: OnceLock<BTreeSet<BrokerId>>,
-    /// What the brokers have reported of themselves during this request.
+    /// The health that the brokers have reported about themselves during this request.
     pub(crate) self_reports: OnceLock<Health>,
 }
 
 impl Context {
-    /// Creates the context of a request that has not been admitted.
+    /// Creates the context of a request whose user is not authenticated yet.
     pub(crate) fn new(console: Console, path: &str, address: IpAddr) -> Context {
         Context {
             root: format!("./{}", "../".repeat(path.matches('/').skip(1).count())),
@@ -88,7 +88,8 @@ impl Context {
         }
     }
 
-    /// Makes the page show the banner, and the state of all replicas as unknown.
+    /// Marks the metadata as stale. The page then shows a warning banner, and shows the state of
+    /// all replicas as unknown.
     pub(crate) fn set_stale(&self, reason: String) {
         self.staleness.get_or_init(|| reason);
     }
@@ -115,7 +116,8 @@ impl Context {
         self.staleness().is_some() || self.is_unreachable(broker)
     }
 
-    /// Returns the metadata at the start of the request. Filter it with [`Context::allows`].
+    /// Returns the metadata as of the start of the request. It is not filtered by the user's ACLs,
+    /// so check [`Context::allows`] before showing any of it.
     pub(crate) fn image(&self) -> Arc<Image> {
         Arc::clone(&self.image)
     }
@@ -125,13 +127,15 @@ impl Context {
         self.console.admin(self.tenant(), self.identity())
     }
 
-    /// Returns the cluster's statistics. Filter them with [`Context::allows`].
+    /// Returns the cluster's statistics. They are not filtered by the user's ACLs, so check
+    /// [`Context::allows`] before showing them.
     pub(crate) fn stats(&self) -> Result<Box<dyn ClusterStats>, PageError> {
         let stats = self.console.node.stats();
         stats.ok_or_else(|| PageError::unavailable("This broker is still starting."))
     }
 
-    /// Returns the current state of the schema registry. Filter it with [`Context::allows`].
+    /// Returns the current state of the schema registry. It is not filtered by the user's ACLs, so
+    /// check [`Context::allows`] before showing any of it.
     pub(crate) async fn schemas(&self) -> Result<Snapshot, PageError> {
         let registry = self.console.node.registry();
         let registry =
@@ -143,8 +147,8 @@ impl Context {
         Tenant::of(self.principal.as_str(), self.address)
     }
 
-    /// Runs CPU-bound work on a blocking thread when it is the user's turn. Once started, it
-    /// outlives a closed connection.
+    /// Runs CPU-bound work on a blocking thread, after waiting for the user's fair share of the
+    /// worker threads. Once started, the work continues even if the connection closes.
     pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, PageError> + Send + 'static,

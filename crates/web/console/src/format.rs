@@ -112,7 +112,8 @@ pub(crate) fn url_encoded(text: &str) -> impl Display {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }
 
-/// Returns whether segment `number` of `path`, counted from 1, is `name`. A missing one is empty.
+/// Returns whether segment `number` of `path`, counted from 1, is `name`. A missing segment counts
+/// as empty.
 pub(crate) fn has_segment(path: &str, number: usize, name: &str) -> bool {
     path.split('/').nth(number).unwrap_or_default() == name.trim_start_matches('/')
 }
@@ -135,8 +136,8 @@ pub(crate) fn parse_time(text: &str) -> Result<i64, PageError> {
     }
 }
 
-/// Indents JSON or a prefix of it. Unlike parsing and printing, this keeps the digits of numbers
-/// and the order of fields.
+/// Indents JSON, which may be truncated. Unlike parsing and printing, this keeps the digits of
+/// numbers and the order of fields.
 pub(crate) fn indent(json: &str) -> String {
     const INDENT_MAX: usize = 12;
     let mut output = String::new();
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_keep_every_digit() {
+    fn large_integers_are_formatted_without_rounding() {
         assert_eq!(i64::MAX.grouped(), "9,223,372,036,854,775,807");
         assert_eq!(
             [0, 999, 1000, -100, -100_000].map(|n: i64| n.grouped()),

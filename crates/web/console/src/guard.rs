@@ -1,4 +1,5 @@
-//! Admits requests to the pages: origin, login and the limits of anonymous users.
+//! Checks each request before its page is served: the origin, the login and the limits of anonymous
+//! users.
 //!
 //! Every route except the assets is behind [`check`], so a new page is protected by default.
 
@@ -44,7 +45,8 @@ struct ErrorPage<'a> {
     error: PageError,
 }
 
-/// Passes an admitted request to its handler with a [`Context`], and renders a [`PageError`].
+/// Checks a request, and passes it to its handler with a [`Context`]. Renders any [`PageError`] as
+/// the error page.
 pub(crate) async fn check(
     State(console): State<Console>,
     Extension(client): Extension<HttpClient>,
@@ -58,7 +60,7 @@ pub(crate) async fn check(
             parts.extensions.insert(cx.clone());
             next.run(Request::from_parts(parts, body)).await
         }
-        Err(error) if error.status == StatusCode::UNAUTHORIZED => login::prompt(&cx, &parts),
+        Err(error) if error.status == StatusCode::UNAUTHORIZED => login::form(&cx, &parts),
         Err(error) => error.into_response(),
     };
     match response.extensions_mut().remove::<PageError>() {
@@ -105,7 +107,8 @@ async fn admit(cx: &mut Context, client: &HttpClient, request: &Parts) -> Result
     cx.require_full_access()
 }
 
-/// Returns whether a proxy has passed the request on, so that its client may be anywhere.
+/// Returns whether the request came through a reverse proxy, in which case its client may be remote
+/// even on a loopback listener.
 fn is_proxied(headers: &HeaderMap) -> bool {
     PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }

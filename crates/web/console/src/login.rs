@@ -18,7 +18,7 @@ use serde::Deserialize;
 
 use crate::{context::Context, error::render, node::Credentials, node::Refusal, state::Console};
 
-/// Maximum size of the form, which anyone can send.
+/// Maximum size of the login form, which unauthenticated clients can send.
 const FORM_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn routes() -> Router<Console> {
@@ -72,7 +72,7 @@ impl LoginPage<'_> {
 }
 
 /// Shows the login form in place of the requested page.
-pub(crate) fn prompt(cx: &Context, request: &Parts) -> Response {
+pub(crate) fn form(cx: &Context, request: &Parts) -> Response {
     let target = request
         .uri
         .path_and_query()
@@ -87,11 +87,13 @@ pub(crate) fn prompt(cx: &Context, request: &Parts) -> Response {
     (StatusCode::UNAUTHORIZED, render(&page)).into_response()
 }
 
-/// Returns the session tokens of a request. Consoles under nested path prefixes can each set one.
+/// Returns the session tokens in a request's cookies. There can be several if consoles are served
+/// under nested path prefixes.
 pub(crate) fn tokens(console: &Console, headers: &HeaderMap) -> Vec<String> {
     let name = console.cookie_name();
     let lines = headers.get_all(COOKIE).into_iter();
-    // Another application on this host may have set a cookie that is not ASCII.
+    // Decode leniently, because another application on this host may have set a cookie that is not
+    // ASCII.
     let cookies =
         lines.flat_map(|line| Cookie::split_parse(String::from_utf8_lossy(line.as_bytes())));
     let own = cookies.flatten().filter(|cookie| cookie.name() == name);
@@ -138,10 +140,10 @@ async fn log_out(cx: Context, headers: HeaderMap) -> Response {
     ([(SET_COOKIE, cookie.to_string())], cx.redirect("")).into_response()
 }
 
-/// Builds the cookie. It has no `Path`, so browsers limit it to the directory of the login URL,
-/// which is the proxy's prefix (RFC 6265, section 5.1.4).
+/// Builds the session cookie. It has no `Path`, so browsers limit it to the directory of the login
+/// URL, which is a reverse proxy's path prefix (RFC 6265, section 5.1.4).
 fn session_cookie(console: &Console, headers: &HeaderMap, token: String) -> Cookie<'static> {
-    // The origin has the browser's scheme, even if a proxy terminates TLS.
+    // The `Origin` header shows whether the browser uses HTTPS, even if a proxy terminates TLS.
     let is_https = match headers.get("origin") {
         Some(origin) => origin.as_bytes().starts_with(b"https:"),
         None => console.listener.protocol().uses_tls(),

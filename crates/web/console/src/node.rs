@@ -18,14 +18,17 @@ use ottla_stats::ClusterStats;
 #[derive(Clone, Debug)]
 pub struct HttpClient {
     pub address: IpAddr,
-    /// The principal of the client certificate; anonymous without one.
+    /// The principal of the client's TLS certificate, or the anonymous principal without a
+    /// certificate.
     pub principal: Principal,
-    /// The first user who logged in on the connection, and who is charged for it from then on.
+    /// The first user who logged in on the connection. From then on, the connection counts against
+    /// that user's limits.
     pub login: Arc<OnceLock<Tenant>>,
 }
 
 impl HttpClient {
-    /// Charges the connection to an authenticated user, unless that is anonymous.
+    /// Makes the connection count against an authenticated user's limits. Does nothing for the
+    /// anonymous principal.
     pub fn record_login(&self, principal: &Principal) {
         if *principal != Principal::anonymous() {
             self.login.get_or_init(|| Tenant::named(principal.as_str()));
@@ -44,7 +47,7 @@ pub enum Credentials {
     Token(String),
 }
 
-/// Why an HTTP request is not served for any user.
+/// Why an HTTP request is refused before any ACL is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("missing or invalid credentials")]
@@ -56,7 +59,8 @@ pub enum Refusal {
     Anonymous,
     #[error("cross-site requests are not allowed")]
     CrossSite,
-    /// The name may be that of a web site which resolves to this node (DNS rebinding).
+    /// The `Host` header has an unknown name. It may belong to a hostile web site that resolves to
+    /// this node (DNS rebinding).
     #[error("to use this host name, add it to ottla.console.allowed.hosts")]
     UnknownHost,
     #[error("the users are not loaded yet")]
@@ -88,11 +92,12 @@ pub enum NoMetadata {
     NotABroker,
 }
 
-/// What the local broker knows of its bucket.
+/// What the local broker knows about its object storage bucket.
 pub struct BucketState {
-    /// What keeps the broker from using it.
+    /// The problems that keep the broker from using the bucket.
     pub problems: Vec<String>,
-    /// Whether the cluster was restored without claiming the bucket.
+    /// Whether the cluster comes from a read-only restore, and so reads the bucket without owning
+    /// it.
     pub is_read_only_restore: bool,
     pub has_backup: bool,
     /// The age of the newest complete restore point, if the broker knows of one.
@@ -113,7 +118,7 @@ pub trait Node: Send + Sync + 'static {
     /// Returns the schema registry, once the broker has started.
     fn registry(&self) -> Option<Registry>;
 
-    /// Returns `None` without a bucket.
+    /// Returns the state of the object storage bucket, or `None` if no bucket is configured.
     fn bucket(&self) -> Option<BucketState>;
 
     /// Identifies a request by its client certificate or `Authorization` header.

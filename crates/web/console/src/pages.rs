@@ -32,7 +32,8 @@ use axum::{
 
 use crate::state::Console;
 
-/// Group ids and subjects are query parameters, because names such as `..` do not survive in a path.
+/// Returns the routes of the cluster pages. Group ids and subjects are passed as query parameters,
+/// because a browser would rewrite a name such as `..` in a path.
 pub(crate) fn routes() -> Router<Console> {
     Router::new()
         .route("/", get(overview::show))
@@ -41,7 +42,8 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/brokers/{id}", get(brokers::show))
         .route("/brokers/{id}/configs", get(brokers::configs))
         .route("/topics", get(topics::list))
-        // No topic name contains `+`.
+        // The `+` keeps these paths from colliding with a topic's page, because no topic name
+        // contains it.
         .route(
             "/topics/+new",
             get(topic_settings::new).post(topic_settings::create),

@@ -10,8 +10,9 @@ use crate::{
     state::{Console, ConsoleConfig},
 };
 
-/// Returns the console's routes, and a function that reads its budgets. Requests must carry an
-/// [`HttpClient`](crate::HttpClient) extension. Call this inside the runtime that serves them.
+/// Returns the console's routes, and a function that reports the usage of its limited resources.
+/// Requests must carry an [`HttpClient`](crate::HttpClient) extension. Call this inside the runtime
+/// that serves the routes.
 pub fn router(config: ConsoleConfig) -> (Router, impl Fn() -> Vec<Usage>) {
     let console = Console::new(config);
     let usage = console.usage();

@@ -13,21 +13,23 @@ use crate::{error::PageError, node::Node};
 
 /// The time limit of a call to the cluster, including retries.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of cached clients. Each has one connection to each broker that it has used.
+/// Maximum number of cached Kafka clients. Each client has one connection to each broker that it
+/// has used.
 const CLIENTS_MAX: usize = 32;
 /// The interval at which cached clients are dropped, so that an unused console has no connections.
 const CLIENT_LIFETIME: Duration = Duration::from_secs(300);
-/// Maximum number of blocking requests, and separately of downloads. This bounds their memory, and
-/// leaves threads for logins and metrics.
+/// Maximum number of concurrent requests on blocking threads. Downloads have a separate limit of
+/// the same size. This bounds their memory, and leaves threads for logins and metrics.
 const WORKERS_MAX: usize = 4;
 
-/// What the node gives the console at startup: access to the cluster, the security settings of the HTTP
-/// port, and the means to shut down.
+/// What the node gives the console at startup: access to the cluster, the security settings of the
+/// HTTP port, and the means to shut down.
 pub struct ConsoleConfig {
     /// `node.id`.
     pub node_id: i32,
     pub node: Arc<dyn Node>,
-    /// Connects to the cluster with the node's authority. Without it, [`Node::image`] must fail.
+    /// The client settings with which the console connects to the cluster as the node. If this is
+    /// `None`, [`Node::image`] must fail.
     pub client: Option<ClientConfig>,
     /// The TLS and SASL settings of the HTTP port.
     pub listener: Arc<ListenerSecurity>,
@@ -67,7 +69,8 @@ impl Admins {
         Ledger::counting("console_clients", CLIENTS_MAX, owners)
     }
 
-    /// At the limit, a new client replaces the oldest of the tenant that has the most.
+    /// Returns the cached client for `identity`, or creates one with `new`. If the cache is full,
+    /// evicts the oldest client of the tenant that has the most clients.
     fn get(&mut self, tenant: Tenant, identity: &Identity, new: impl FnOnce() -> Admin) -> Admin {
         if let Some((.., admin)) = self.cached.iter().find(|(_, known, _)| known == identity) {
             return admin.clone();
@@ -131,7 +134,8 @@ impl Console {
         })
     }
 
-    /// Returns a function that reads the console's budgets, and does not keep the node alive.
+    /// Returns a function that reports the usage of the console's limited resources. The function
+    /// does not keep the node alive.
     pub(crate) fn usage(&self) -> impl Fn() -> Vec<Usage> + use<> {
         let budgets = [self.workers.clone(), self.downloads.clone()];
         let admins = Arc::downgrade(&self.admins);
@@ -152,7 +156,8 @@ impl Console {
         lease.map_err(|_| PageError::unavailable("Too many downloads are running on this node."))
     }
 
-    /// Returns the name of the session cookie. Browsers share cookies between the ports of a host.
+    /// Returns the name of the session cookie. It includes the node id, because browsers share
+    /// cookies between all ports of a host.
     pub(crate) fn cookie_name(&self) -> String {
         format!("ottla-session-{}", self.node_id)
     }
@@ -171,7 +176,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_user_with_many_addresses_replaces_only_its_own_clients() {
+    async fn a_user_with_many_addresses_evicts_only_its_own_cached_clients() {
         let mut admins = Admins::default();
         for (name, host) in [("alice", 0)]
             .into_iter()

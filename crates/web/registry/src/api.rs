@@ -1,4 +1,5 @@
-//! Serves the REST API: reads a request within bounds, runs its handler, and commits its records.
+//! Serves the REST API: reads a request within size and time limits, runs its handler, and appends
+//! the resulting records to the registry's topic.
 
 mod call;
 mod configs;
@@ -44,8 +45,8 @@ use call::{Reply, Request};
 use routes::Route;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// A node pauses after this many writes. Otherwise a busy node with the lowest latency to the
-/// partition leader could win every append.
+/// A node pauses briefly after this many writes. Otherwise a busy node with the lowest latency to
+/// the partition leader could win every conditional append, and starve the other nodes.
 const WRITES_PER_TURN: u64 = 64;
 
 struct Api {
@@ -97,7 +98,8 @@ async fn serve(
     }
 }
 
-/// Describes a routed request. Each part has its own limit, so padding in one cannot hide another.
+/// Describes a request for the audit log. Each path segment is truncated separately, so that a very
+/// long segment cannot push the following segments out of the line.
 fn audit_line(method: &Method, uri: &Uri, request: &Request) -> String {
     let mut line = format!("{method} ");
     for segment in uri.path().split('/').filter(|segment| !segment.is_empty()) {
@@ -152,19 +154,21 @@ impl Api {
                 return Ok(reply);
             }
         }
-        // Most registrations are of known schemas, so only an actual write waits for its turn.
+        // Run the handler without the write lock first. Most registrations are of known schemas and
+        // write nothing, so only a request that really writes takes the lock and runs again.
         let writers = &self.registry.limits().writers;
         let tenant = request.caller.tenant();
-        let mut turn = None;
+        let mut write_lock = None;
         let mut audited = None;
         loop {
             let started = Instant::now();
             self.registry.refresh().await?;
-            let (reply, write) = self.run(route, request, turn.clone()).await?;
+            let (reply, write) = self.run(route, request, write_lock.clone()).await?;
             let Some(write) = write else {
                 return Ok(reply);
             };
-            // Log first: the append can complete after the client has disconnected.
+            // Write the audit log before the append, because the append can complete after the
+            // client has disconnected.
             if audited.as_ref() != Some(&reply.resolved) {
                 request.caller.audit(&match &reply.resolved {
                     Some(subject) => format!("{line}, an alias of {subject}"),
@@ -172,10 +176,10 @@ impl Api {
                 });
                 audited = Some(reply.resolved.clone());
             }
-            turn = turn.or_else(|| writers.try_acquire(tenant, 1).ok().map(Arc::new));
-            if turn.is_none() {
+            write_lock = write_lock.or_else(|| writers.try_acquire(tenant, 1).ok().map(Arc::new));
+            if write_lock.is_none() {
                 drop((reply, write));
-                turn = Some(Arc::new(writers.acquire(tenant, 1).await));
+                write_lock = Some(Arc::new(writers.acquire(tenant, 1).await));
             } else if self.registry.commit(write).await? {
                 if (self.writes.fetch_add(1, Relaxed) + 1).is_multiple_of(WRITES_PER_TURN) {
                     sleep((2 * started.elapsed()).min(Duration::from_millis(200))).await;
@@ -185,22 +189,22 @@ impl Api {
         }
     }
 
-    /// Runs the handler on a blocking thread. A request that has the `turn` to write waits for no
-    /// other, because all writers wait for it.
+    /// Runs the handler on a blocking thread. A request that holds the `write_lock` does not wait
+    /// for a thread permit, because all other writers are waiting for that request.
     async fn run(
         &self,
         route: Route,
         request: &Arc<Request>,
-        turn: Option<Arc<Lease>>,
+        write_lock: Option<Arc<Lease>>,
     ) -> Result<(Reply, Option<Write>)> {
         let limits = self.registry.limits();
-        let threads = Budget::clone(match turn {
+        let threads = Budget::clone(match write_lock {
             Some(_) => &limits.writers,
             None if route.has_body() || request.param("format").is_some() => &limits.parsers,
             None => &limits.readers,
         });
-        let thread = match turn {
-            Some(turn) => turn,
+        let thread = match write_lock {
+            Some(write_lock) => write_lock,
             None => Arc::new(threads.acquire(request.caller.tenant(), 1).await),
         };
         let request = Arc::clone(request);

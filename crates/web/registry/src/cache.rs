@@ -1,5 +1,5 @@
-//! The cache of parsed schemas. Each is charged to the owner of its version (guarantee
-//! `tenant-fairness`).
+//! The cache of parsed schemas. Each schema's memory is charged to the tenant that registered it
+//! (guarantee `tenant-fairness`).
 
 use std::{
     collections::BTreeMap,
@@ -16,14 +16,16 @@ use crate::content::{Content, Version};
 const CACHED_BYTES_MAX: usize = 128 << 20;
 
 pub(crate) struct Cache {
-    /// Each tenant's schemas by the address of their content. No cache is empty.
+    /// Each tenant's parsed schemas, keyed by the memory address of their [`Content`]. A tenant
+    /// without schemas has no entry.
     tenants: BTreeMap<Tenant, LruCache<usize, Entry>>,
     ledger: Ledger,
 }
 
 struct Entry {
     schema: Arc<Schema>,
-    /// Keeps the address from being reused.
+    /// Keeps the content's allocation alive, so that its address, which is the cache key, is not
+    /// reused.
     _content: Weak<Content>,
 }
 
@@ -46,8 +48,9 @@ impl Cache {
         Some(Arc::clone(&entry.schema))
     }
 
-    /// Adds a schema, and evicts the least recently used ones of whoever holds the most. Returns
-    /// those, for the caller to drop outside its lock.
+    /// Adds a schema. While the cache is over capacity, evicts the least recently used schema of
+    /// the tenant that uses the most. Returns the evicted schemas, for the caller to drop outside
+    /// its lock.
     pub(crate) fn insert(&mut self, version: &Version, schema: &Arc<Schema>) -> Vec<Arc<Schema>> {
         let entry = Entry {
             schema: Arc::clone(schema),
@@ -66,7 +69,7 @@ impl Cache {
         self.ledger.usage()
     }
 
-    /// Returns `None` if the cache is within its capacity.
+    /// Evicts and returns one schema, or returns `None` if the cache is within its capacity.
     fn evict(&mut self) -> Option<Arc<Schema>> {
         let Usage { used, capacity, .. } = self.ledger.usage();
         let tenant = self.ledger.largest().filter(|_| used > capacity)?.0.clone();

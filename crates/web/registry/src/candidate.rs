@@ -18,10 +18,12 @@ use crate::{
     subject::{context_of, qualify},
 };
 
-/// How many of the newest versions are parsed to find a schema that is stored with another text.
+/// To find an equivalent schema that is stored with a different text, at most this many of the
+/// newest versions are parsed.
 const EQUIVALENTS_MAX: usize = 100;
 
-/// Called between the versions that a handler works on. An error stops the handler.
+/// A check that a handler calls before it works on each further version. An error, such as a
+/// timeout, stops the handler.
 pub(crate) type Proceed<'a> = &'a dyn Fn() -> Result<()>;
 
 /// A valid schema that a client submitted for a subject.
@@ -37,8 +39,8 @@ pub(crate) struct Candidate<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    /// Parses `content`. An empty text stands for the latest version's, and a reference to version
-    /// -1 for the latest version of its subject.
+    /// Parses `content`. An empty schema text means the text of the subject's latest version, and a
+    /// reference to version -1 means the latest version of the referenced subject.
     pub(crate) fn new(
         snapshot: &'a Snapshot,
         subject: &'a str,
@@ -91,7 +93,8 @@ impl<'a> Candidate<'a> {
         })
     }
 
-    /// Finds the newest version with this schema. Metadata and rules count only if they were given.
+    /// Finds the subject's newest version with this schema. Metadata and rules are compared only if
+    /// the client sent them.
     pub(crate) fn registered(&self, deleted: bool) -> Result<Option<&'a Version>> {
         let own = &self.content;
         let similar = self
@@ -130,7 +133,7 @@ impl<'a> Candidate<'a> {
     }
 
     /// Fills in metadata and rules from the latest version and from the subject's config. Returns
-    /// whether there are any.
+    /// whether the schema now has any metadata or rules.
     pub(crate) fn inherit(&mut self) -> Result<bool> {
         let latest = self
             .snapshot
@@ -170,8 +173,8 @@ impl<'a> Candidate<'a> {
         Ok(!self.content.metadata.is_null() || !self.content.rule_set.is_null())
     }
 
-    /// Checks the subject's compatibility level against `versions`, newest first. Returns the
-    /// problems with the first incompatible one.
+    /// Checks the schema against `versions`, newest first, as the subject's compatibility level
+    /// requires. Returns the problems with the first incompatible version.
     pub(crate) fn incompatibilities(
         &self,
         versions: &mut dyn Iterator<Item = &'a Version>,
@@ -228,10 +231,12 @@ impl<'a> Candidate<'a> {
         Ok(problems)
     }
 
-    /// Makes this the subject's next version. `id` and `number` are the client's choices, if any.
+    /// Turns the schema into the subject's next version. `id` and `number` are the schema id and
+    /// version number that the client chose, if any.
     pub(crate) fn into_version(
         self,
-        [id, number]: [Option<i32>; 2],
+        id: Option<i32>,
+number: Option<i32>,
         owner: &Tenant,
         visible: &dyn Fn(&str) -> bool,
     ) -> Result<Version> {
@@ -272,7 +277,8 @@ impl<'a> Candidate<'a> {
             .filter(|other| *other.content == self.content);
         let guid = match equal.clone().next() {
             Some(other) => other.content.guid,
-            // The digest omits the format, and MD5 collisions can be constructed.
+            // A different schema has the same digest, so use a random GUID. That can happen because
+            // the digest omits the format, and MD5 collisions can be constructed.
             None if same_digest.next().is_some() => Uuid::new_v4(),
             None => digest,
         };

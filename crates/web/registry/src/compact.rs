@@ -1,10 +1,11 @@
-//! JSON that is kept as text, because a tree can take over a hundred times the memory.
+//! JSON that is kept as text, because a parsed tree can take over a hundred times as much memory.
 
 use std::{collections::HashMap, sync::Arc};
 
 use serde_json::{Value, value::RawValue};
 
-/// A JSON value, null by default. Equal values have equal texts, if made by [`Compact::new`].
+/// A JSON value as text, null by default. Equal values have equal texts if both come from
+/// [`Compact::new`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Compact(Option<Arc<str>>);
 
@@ -13,12 +14,12 @@ impl Compact {
         Compact((!value.is_null()).then(|| value.to_string().into()))
     }
 
-    /// Keeps a JSON text as it is spelled.
+    /// Stores a JSON text unchanged, without normalizing it.
     pub(crate) fn verbatim(text: &str) -> Compact {
         Compact(Some(text.into()))
     }
 
-    /// Empty for null.
+    /// Returns the JSON text, or an empty string for null.
     pub(crate) fn text(&self) -> &str {
         self.0.as_deref().unwrap_or_default()
     }
@@ -31,7 +32,7 @@ impl Compact {
         self.get(&[])
     }
 
-    /// Returns the member at `path`, or null. Builds nothing else.
+    /// Returns the member at `path`, or null. Only that member is parsed into a tree.
     pub(crate) fn get(&self, path: &[&str]) -> Value {
         let text = path.iter().fold(self.0.as_deref(), |text, name| {
             let members: HashMap<String, &RawValue> = serde_json::from_str(text?).ok()?;

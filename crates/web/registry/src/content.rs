@@ -26,15 +26,17 @@ pub struct Version {
     pub version: i32,
     /// The schema id, unique within the context.
     pub id: i32,
-    /// Whether the version is soft-deleted. Its id still resolves.
+    /// Whether the version is soft-deleted. Its schema can then still be fetched by id.
     pub deleted: bool,
-    /// The schema, shared by the versions with this id, unless another registry respelled it.
+    /// The schema. All versions with this id share it, unless another registry stored it with
+    /// different formatting.
     pub content: Arc<Content>,
-    /// Who is charged for the version and for its parsed schema.
+    /// The tenant whose quota the version and its parsed schema count against.
     pub(crate) owner: Tenant,
 }
 
-/// What a schema id stands for. Equality ignores the GUID and the digest.
+/// The schema that an id identifies, with its references, metadata and rules. Equality ignores the
+/// GUID and the digest.
 #[derive(Clone, Debug, Default)]
 pub struct Content {
     pub format: Format,
@@ -43,7 +45,7 @@ pub struct Content {
     pub references: Vec<SchemaReference>,
     /// The identifier that serializers can send in a record header instead of the id.
     pub guid: Uuid,
-    /// [`Content::digest`], once the content is stored.
+    /// The result of [`Content::digest`]. It is set when the content is stored.
     pub(crate) digest: Uuid,
     pub(crate) metadata: Compact,
     pub(crate) rule_set: Compact,
@@ -52,7 +54,7 @@ pub struct Content {
 /// A schema's dependency on another schema, which is identified by its subject and version.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SchemaReference {
-    /// The Avro type name, Protobuf import path or JSON Schema `$ref` that it resolves.
+    /// The Avro type name, Protobuf import path or JSON Schema `$ref` that the reference resolves.
     pub name: String,
     /// The subject, relative to the context of the referring schema.
     pub subject: String,
@@ -104,7 +106,8 @@ fn object(json: Option<&RawValue>) -> Option<Compact> {
     match json.map(RawValue::get) {
         None => Some(Compact::default()),
         Some(text) if !text.starts_with('{') => None,
-        // A request with this much is refused, and a record is loaded without building a tree.
+        // Keep oversized JSON unparsed. A request with that much is refused later, and a stored
+        // record must load without the memory for a tree.
         Some(text) if text.len() > 4 * SETTINGS_BYTES_MAX => Some(Compact::verbatim(text)),
         Some(text) => Some(Compact::new(&without_empty(text.parse().ok()?))),
     }
@@ -148,7 +151,8 @@ impl PartialEq for Content {
 }
 
 impl Version {
-    /// Returns the memory of this version, with its entries in the indexes and in one copy of them.
+    /// Returns the estimated memory of this version in bytes, including its index entries and one
+    /// copy of the indexes.
     pub(crate) fn bytes(&self) -> usize {
         const VERSION_BYTES: usize = 1400;
         const REFERENCE_BYTES: usize = 400;
@@ -165,7 +169,7 @@ impl Version {
             content.rule_set.text(),
         ];
         let texts = texts.into_iter().map(str::len);
-        // The context's highest id has an entry too.
+        // The context name also counts for its entry in the map of highest ids.
         VERSION_BYTES + 2 * context.len() + texts.chain(references).sum::<usize>()
     }
 
@@ -178,7 +182,8 @@ impl Version {
     }
 }
 
-/// Drops an object's null and empty-list fields, which clients send or omit at will.
+/// Drops an object's null and empty-list fields, so that it makes no difference whether a client
+/// sends or omits them.
 pub(crate) fn without_empty(mut value: Value) -> Value {
     if let Value::Object(fields) = &mut value {
         fields.retain(|_, field| !field.is_null() && !field.as_array().is_some_and(Vec::is_empty));

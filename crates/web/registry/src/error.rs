@@ -13,7 +13,8 @@ use ottla_schema::SchemaError;
 
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
-/// Stands for a reason that could name the fields of a hidden schema.
+/// Replaces the details of an error that could name the fields of a schema that the client may not
+/// see.
 pub(crate) const HIDDEN: &str = "the details need DESCRIBE for every subject that is referred to";
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;

@@ -8,20 +8,22 @@ use ottla_client::TopicId;
 
 /// A node's view of the cluster metadata.
 pub trait Host: Send + Sync {
-    /// Returns a topic's id. `None` must be confirmed by the controller: the topic did not exist when
-    /// the call began.
+    /// Returns a topic's id. Returns `None` only after the controller has confirmed that the topic
+    /// did not exist when the call began.
     fn topic<'a>(
         &'a self,
         name: &'a str,
     ) -> BoxFuture<'a, Result<Option<TopicId>, MetadataUnavailable>>;
-    /// Returns whether a topic has one partition and no retention.
+    /// Returns whether a topic can hold the registry: it has one partition, and retention deletes
+    /// none of its records.
     fn is_suitable(&self, name: &str) -> bool;
-    /// Returns the replication factor for a new registry topic if one is configured, or `None` while
-    /// the brokers of a new cluster are still registering.
+    /// Returns the replication factor for a new registry topic: `Some(None)` for the cluster's
+    /// default, and `None` while the brokers of a new cluster are still registering.
     fn replication_factor(&self) -> Option<Option<i16>>;
     fn cluster_id(&self) -> Option<String>;
 
-    /// Returns a number that is unique to the restore that this cluster came from, if it did.
+    /// Returns a number that identifies the restore from which this cluster was created, or `None`
+    /// if it was not restored.
     fn restore_id(&self) -> Option<i64>;
 }
 
@@ -33,9 +35,10 @@ pub struct MetadataUnavailable {
     pub reason: String,
 }
 
-/// The authenticated client of a request, which must carry it as an `Arc<dyn Caller>` extension.
+/// The authenticated client of a request. Each request must carry it as an `Arc<dyn Caller>`
+/// extension.
 pub trait Caller: Send + Sync {
-    /// Who is charged for the request, and for what it stores.
+    /// Returns the tenant whose limits the request, and the data that it stores, count against.
     fn tenant(&self) -> &Tenant;
     /// Checks a permission without logging, to filter a listing.
     fn permits(&self, operation: Operation, resource: Resource<'_>) -> bool;

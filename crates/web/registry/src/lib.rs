@@ -2,14 +2,16 @@
 //!
 //! Every broker keeps a copy of the state (`state.rs`), which it brings up to date on demand
 //! (`store/reader.rs`). A request handler (`api/routes.rs`) is a function from a [`Snapshot`] to a
-//! response and records, and the records are appended only if the log still ends where the snapshot
-//! does (`store.rs`). So there is no registry leader, and nothing runs while it is idle (ADR 28).
+//! response and records. The records are appended only if the topic has not grown since the
+//! snapshot (`store.rs`). So there is no registry leader, and nothing runs while the registry is
+//! idle (ADR 28).
 //!
 //! # Invariants
 //! * Within a context, an id never stands for two schemas.
 //! * A request sees every registration that was answered before it began, on any node.
 //! * Schemas are parsed on blocking threads, and never while a lock on the state is held.
-//! * Every record is charged to the tenant that it names. Only writes are refused, never loading.
+//! * Every record counts against the quota of the tenant that its header names. The quota can
+//!   refuse a new write, but never the loading of a stored record.
 
 mod api;
 mod cache;

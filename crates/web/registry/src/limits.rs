@@ -1,4 +1,5 @@
-//! What requests hold of a node, charged to their tenants (guarantee `tenant-fairness`).
+//! Limits on the memory and threads that requests use, shared fairly between tenants (guarantee
+//! `tenant-fairness`).
 
 use std::time::Duration;
 
@@ -15,26 +16,27 @@ use crate::error::{Code, Error, Result};
 
 /// Maximum size of a request body: the largest schema, escaped as a JSON string.
 const BODY_BYTES_MAX: usize = 3 * ottla_schema::SCHEMA_BYTES_MAX;
-/// How long a client can keep something for which another waits.
-const TURN: Duration = Duration::from_secs(1);
-/// Time after which a handler does not continue with the next version.
+/// How long a request may hold memory or a thread while another tenant waits for it.
+const CONTENDED_HOLD_MAX: Duration = Duration::from_secs(1);
+/// A handler that has run for this long fails instead of checking a further version.
 const HANDLER_TIME_MAX: Duration = Duration::from_secs(5);
-/// Smaller responses are not charged, so slow readers cannot block them. A connection has one.
+/// Responses up to this size do not count against the memory budget, so clients that read slowly
+/// cannot block them. Each connection has at most one response in flight.
 pub(crate) const SMALL_RESPONSE_BYTES: usize = 64 << 10;
 
 pub(crate) struct Limits {
     pub(crate) bodies: Budget,
     pub(crate) body_timeout: Duration,
     pub(crate) responses: Budget,
-    /// Threads for handlers that parse schemas, and for the others, so that expensive schemas delay
-    /// neither look-ups nor the broker. Of two threads a tenant gets one.
+    /// Threads for handlers that parse schemas. All other handlers use `readers`, so that expensive
+    /// schemas delay neither look-ups nor the broker. A tenant gets one of the two threads.
     pub(crate) parsers: Budget,
     pub(crate) readers: Budget,
     /// Serializes this node's writes.
     pub(crate) writers: Budget,
 }
 
-/// A body, and the lease on its memory.
+/// A request or response body, and its reservation in the memory budget.
 #[derive(Default)]
 pub(crate) struct Charged {
     pub(crate) bytes: Vec<u8>,
@@ -72,7 +74,8 @@ impl Limits {
         .map(Budget::usage)
     }
 
-    /// Waits for the memory of a body, which is the maximum if its length is unknown, and reads it.
+    /// Reserves memory for a request body, waiting if necessary, and reads the body. A body of
+    /// unknown length reserves the maximum size.
     pub(crate) async fn read_body(&self, tenant: &Tenant, body: Body) -> Result<Charged> {
         let too_large =
             || Code::TooLarge.with(format!("The request exceeds {BODY_BYTES_MAX} bytes."));
@@ -95,7 +98,7 @@ impl Limits {
             Ok(())
         };
         let overdue = timeout(self.body_timeout, async {
-            sleep(TURN).await;
+            sleep(CONTENDED_HOLD_MAX).await;
             self.bodies.reclaiming(tenant).await;
         });
         let result = tokio::select! {
@@ -117,7 +120,8 @@ impl Limits {
         })
     }
 
-    /// Charges a large response until it is sent or its connection closes.
+    /// Counts a large response against the tenant's memory budget until it is sent or its
+    /// connection closes. Fails if the budget is exhausted.
     pub(crate) fn charge_response(&self, tenant: &Tenant, mut body: String) -> Result<Bytes> {
         body.shrink_to_fit();
         if body.len() <= SMALL_RESPONSE_BYTES {
@@ -132,22 +136,23 @@ impl Limits {
     }
 }
 
-/// Returns `error` after skipping what arrives of a refused body in a short time. Closing a
-/// connection with unread data resets it, and the client would miss the response.
+/// Reads and discards the body of a refused request for a short time, and then returns `error`.
+/// Closing a connection with unread data resets it, and the client would miss the response.
 pub(crate) async fn discard(body: Body, error: Error) -> Error {
     let mut chunks = body.into_data_stream();
     let skip = async { while let Some(Ok(_)) = chunks.next().await {} };
-    let _ = timeout(TURN, skip).await;
+    let _ = timeout(CONTENDED_HOLD_MAX, skip).await;
     error
 }
 
-/// Fails if a handler that has had one of `threads` for `elapsed` must stop.
+/// Fails if a handler must stop after running for `elapsed`: it has reached the time limit, or
+/// another tenant is waiting for one of `threads`.
 pub(crate) fn check_time(threads: &Budget, elapsed: Duration) -> Result<()> {
     if elapsed > HANDLER_TIME_MAX {
         let reason = "Checking the subject's versions takes too long. Delete old versions.";
         return Err(Code::TooLarge.with(reason));
     }
-    if elapsed > TURN && threads.is_starving() {
+    if elapsed > CONTENDED_HOLD_MAX && threads.is_starving() {
         let reason = "Checking the subject's versions takes long, and others wait. Try again.";
         return Err(Error::http(StatusCode::TOO_MANY_REQUESTS, reason));
     }

@@ -8,14 +8,16 @@ use crate::{content::Version, timeline::Timeline};
 /// The subject of the NOOP record that preserves a context's highest id when its schemas are
 /// permanently deleted. Other registries ignore NOOP records.
 const ID_MAX_SUBJECT: &str = "__ottla_max_id";
-/// The subject of the NOOP record that says in which timeline a context has last skipped ids.
+/// The subject of the NOOP record that stores the last [`Timeline`] in which a context has skipped
+/// ids.
 const TIMELINE_SUBJECT: &str = "__ottla_timeline";
 
-/// A record key. Compaction compares bytes, so the fields are in Confluent's order.
+/// A record key. Compaction compares keys byte by byte, so the fields must be serialized in the
+/// same order as in Confluent's registry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Key {
     pub(crate) keytype: KeyType,
-    /// `None` for the global config and mode.
+    /// The subject or context. `None` for the global config and mode.
     pub(crate) subject: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<i32>,
@@ -31,7 +33,8 @@ pub(crate) enum KeyType {
     Mode,
     /// Soft-deletes a subject up to the version in the value.
     DeleteSubject,
-    /// Permanently deletes soft-deleted versions. Only other registries write it.
+    /// Permanently deletes a subject's soft-deleted versions. Only other registries write this key
+    /// type.
     ClearSubject,
     Noop,
     #[serde(other)]

@@ -21,15 +21,16 @@ impl State {
         Ok(Schema::parse(content.format, &content.text, &references)?)
     }
 
-    /// Returns the subjects that a schema refers to, directly or not, up to a missing reference.
+    /// Returns the subjects that a schema refers to, directly or transitively. Stops at the first
+    /// reference that does not exist.
     pub(crate) fn referenced_subjects(&self, subject: &str, content: &Content) -> Vec<String> {
         let mut seen = BTreeMap::new();
         let _ = self.collect_references(subject, content, &mut seen, &mut Vec::new());
         seen.into_values().collect()
     }
 
-    /// Returns whether two schemas of one context differ at most in spelling.
-    pub(crate) fn is_respelling(&self, subject: &str, pair: [&Content; 2]) -> bool {
+    /// Returns whether two schemas of one context are the same apart from formatting.
+    pub(crate) fn is_reformatted(&self, subject: &str, pair: [&Content; 2]) -> bool {
         let [one, other] = pair.map(|content| {
             let mut references = Vec::from_iter(&content.references);
             references.sort();
@@ -40,7 +41,8 @@ impl State {
                 &content.rule_set,
             )
         });
-        // Compaction can move a reference behind its referrer, so JSON is also compared unresolved.
+        // After compaction, a referenced schema can come later in the topic than the schema that
+        // refers to it. So also compare the texts as plain JSON, which needs no references.
         let is_same_json = || {
             let [one, other] = pair.map(|content| content.text.parse::<Value>().ok());
             one.is_some() && one == other

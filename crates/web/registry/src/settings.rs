@@ -5,19 +5,20 @@ use std::fmt;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-/// What a new version must be compatible with.
+/// A compatibility level: which existing versions a new schema must be compatible with, and in
+/// which direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Level {
     None,
-    /// It can read the data of the latest version.
+    /// The new schema can read data that was written with the latest version.
     #[default]
     Backward,
-    /// It can read the data of all versions.
+    /// The new schema can read data that was written with any version.
     BackwardTransitive,
-    /// The latest version can read its data.
+    /// The latest version can read data that was written with the new schema.
     Forward,
-    /// All versions can read its data.
+    /// All versions can read data that was written with the new schema.
     ForwardTransitive,
     Full,
     FullTransitive,
@@ -62,14 +63,14 @@ pub(crate) enum Mode {
     #[default]
     ReadWrite,
     ReadOnly,
-    /// Read-only, whatever the modes of narrower scopes.
+    /// Read-only, even for contexts and subjects that have another mode of their own.
     #[serde(rename = "READONLY_OVERRIDE")]
     ReadOnlyOverride,
     /// Registrations bring their own id, and are not checked for compatibility.
     Import,
 }
 
-/// Parses a level or a mode, in any case.
+/// Parses a compatibility level or a mode, ignoring case.
 pub(crate) fn parse<T: DeserializeOwned>(value: &Value) -> Option<T> {
     serde_json::from_value(value.as_str()?.to_ascii_uppercase().into()).ok()
 }

@@ -16,7 +16,8 @@ use crate::{
     subject::{context_of, split},
 };
 
-/// The registry at one point in time. Drop it soon: a change copies the index while one exists.
+/// The registry at one point in time. Drop a snapshot soon: while one exists, every change to the
+/// registry must copy the indexes.
 #[derive(Clone, Default)]
 pub struct Snapshot {
     pub(crate) state: Arc<State>,
@@ -45,8 +46,9 @@ impl Snapshot {
 
     /// Finds a schema among the `visible` subjects, including soft-deleted versions.
     ///
-    /// Ids are per context, so `subject`, which may be empty, selects among them: first the subject
-    /// itself, then its namesakes in other contexts if it names no context, then its whole context.
+    /// Ids are unique only within a context, so `subject`, which may be empty, selects among the
+    /// matches. The search tries the subject itself, then subjects of the same name in other
+    /// contexts if `subject` names no context, and then all subjects of its context.
     pub fn find(
         &self,
         id: SchemaId,
@@ -90,8 +92,8 @@ impl Snapshot {
         Ok(schema)
     }
 
-    /// Returns whether all subjects that a version refers to, directly or not, are `visible`.
-    /// Otherwise nothing that is derived from its parsed schema may be shown.
+    /// Returns whether all subjects that a version refers to, directly or transitively, are
+    /// `visible`. If not, nothing that is derived from its parsed schema may be shown to the user.
     pub fn are_references_visible(
         &self,
         version: &Version,

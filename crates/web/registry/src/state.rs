@@ -30,28 +30,30 @@ pub(crate) struct State {
     /// The offset of the next record.
     pub(crate) position: i64,
     pub(crate) last_record: Option<Position>,
-    /// The timeline in which the topic was read.
+    /// The [`Timeline`] that the topic was in when it was read.
     pub(crate) timeline: Timeline,
     /// The offset of the last record, if another registry wrote it.
     pub(crate) foreign_offset: Option<i64>,
     pub(crate) skipped_records: u64,
     pub(crate) version_count: usize,
     pub(crate) charges: Charges,
-    /// The versions of each subject in ascending order, including the soft-deleted ones.
+    /// The versions of each subject in ascending order, including soft-deleted versions.
     pub(crate) subjects: BTreeMap<Arc<str>, Vec<Arc<Version>>>,
     /// Configs by subject or context prefix. The default context holds the global config.
     pub(crate) configs: HashMap<String, Compact>,
     pub(crate) modes: HashMap<String, Mode>,
     index: BTreeMap<IndexKey, Arc<Version>>,
     id_max: HashMap<String, i32>,
-    /// The last timeline for which each context has skipped ids.
+    /// For each context, the last [`Timeline`] in which it has skipped ids.
     skipped_in: HashMap<String, Timeline>,
-    /// Other registries' encodings of a key, which compaction treats as different keys.
+    /// For each key, the other byte encodings of it that other registries have written. Compaction
+    /// treats them as different keys.
     key_variants: HashMap<Key, Vec<Vec<u8>>>,
 }
 
-/// A look-up, whether the subject has a context, the subject and the version. So the matches of one
-/// context are adjacent, and those of the default context come first.
+/// The key of the index: (look-up, whether the subject is outside the default context, subject,
+/// version). In this order, the matches of one context are adjacent, and the default context comes
+/// first.
 type IndexKey = (Lookup, bool, Arc<str>, i32);
 
 /// A way to find versions, across all contexts.
@@ -82,7 +84,8 @@ pub(crate) enum SkippedRecord {
 }
 
 impl State {
-    /// Returns a subject's versions in ascending order, with the soft-deleted ones if `deleted`.
+    /// Returns a subject's versions in ascending order. Soft-deleted versions are included only if
+    /// `deleted` is set.
     pub(crate) fn versions<'a>(
         &'a self,
         subject: &str,
@@ -141,7 +144,7 @@ impl State {
         self.id_max.get(context).copied().unwrap_or(0)
     }
 
-    /// Returns an id that no schema of a context has had, or `None` if none is left.
+    /// Returns an id that no schema of the context has ever had, or `None` if all ids are used up.
     pub(crate) fn new_id(&self, context: &str) -> Option<i32> {
         let next = self.id_max(context).checked_add(1)?;
         let skipped = if self.must_skip_ids(context) {
@@ -152,12 +155,14 @@ impl State {
         Some(next + skipped.min((i32::MAX - next) / 2))
     }
 
-    /// Returns whether the ids after a context's highest may be those of lost schemas.
+    /// Returns whether the next new id must skip ahead, because the topic may have lost schemas
+    /// that had the ids after the context's highest id.
     pub(crate) fn must_skip_ids(&self, context: &str) -> bool {
         self.skipped_in.get(context).copied().unwrap_or_default() != self.timeline
     }
 
-    /// Returns a config of the subject, else of its context, else the global one, else null.
+    /// Returns the config `name` of the subject. Falls back to the subject's context, then to the
+    /// global config, and then to null.
     pub(crate) fn config(&self, subject: &str, name: &str) -> Value {
         let configs = scopes(subject).map(|scope| self.configs.get(scope));
         let mut values = configs
@@ -175,8 +180,8 @@ impl State {
         modes.into_iter().flatten().next().unwrap_or_default()
     }
 
-    /// Encodes records as `(key, value)`. A tombstone is repeated for every encoding of its key, or
-    /// the deleted record would come back once the tombstone expires.
+    /// Encodes records as `(key, value)`. A tombstone is written for every known encoding of its
+    /// key, because otherwise the deleted record would come back once the tombstone expires.
     pub(crate) fn encode(&self, records: &[Record]) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let mut encoded = Vec::new();
         for Record { key, value } in records {
@@ -195,8 +200,8 @@ impl State {
         encoded
     }
 
-    /// Applies a record, whose value is empty if it is a tombstone. The error says why it was skipped.
-    /// Only a record of another registry can make this parse schemas.
+    /// Applies a record of the topic. `value` is empty for a tombstone. The error says why the
+    /// record was skipped. Schemas are parsed only for records that another registry wrote.
     pub(crate) fn apply(
         &mut self,
         raw_key: &[u8],
@@ -279,7 +284,8 @@ impl State {
         })
     }
 
-    /// Remembers another encoding of a key while the topic has a value for it.
+    /// Remembers a non-standard encoding of a key, for as long as the topic has a value under that
+    /// encoding.
     fn track_variant(&mut self, key: &Key, raw_key: &[u8], has_value: bool) {
         let mut variants = self.key_variants.remove(key).unwrap_or_default();
         variants.retain(|variant| variant != raw_key);
@@ -297,7 +303,8 @@ impl State {
         value: &[u8],
         owner: &Tenant,
     ) -> Result<(), SkippedRecord> {
-        // Records may carry this id even if the schema has a format that is unknown here.
+        // Reserve the id before parsing: even if the schema's format is unknown here, producers may
+        // have used the id.
         self.reserve_id(subject, id);
         let json: SchemaJson = serde_json::from_slice(value)?;
         let deleted = json.deleted == Some(true);
@@ -316,7 +323,8 @@ impl State {
         Ok(())
     }
 
-    /// Returns the known content of `id` if it is equal. Fails if `id` stands for another schema.
+    /// Returns the content to store for `id`, sharing the existing allocation if it is equal. Fails
+    /// if `id` belongs to another schema.
     fn share(
         &self,
         subject: &str,
@@ -331,8 +339,9 @@ impl State {
         let mut candidates = [known].into_iter().chain(similar);
         match candidates.find(|other| other.id == id && *other.content == content) {
             Some(equal) => Ok(Arc::clone(&equal.content)),
-            // Each version keeps its spelling, so that the state does not depend on compaction.
-            None if self.is_respelling(subject, [&known.content, &content]) => {
+            // Each version keeps its own formatting, so that the state does not depend on which
+            // records compaction has removed.
+            None if self.is_reformatted(subject, [&known.content, &content]) => {
                 Ok(Arc::new(content))
             }
             None => Err(SkippedRecord::IdInUse { id }),
@@ -389,7 +398,7 @@ impl State {
     }
 }
 
-/// The members of a record's value, unparsed.
+/// The JSON fields of a record's value, unparsed.
 type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 fn field<T: serde::de::DeserializeOwned>(fields: &Fields<'_>, name: &str) -> Option<T> {

@@ -32,7 +32,8 @@ use crate::{
 use reader::Reader;
 use topic::{TIMEOUT, Topic};
 
-/// Age at which [`Registry::refresh_if_due`] refreshes the state, and how long it waits for that.
+/// [`Registry::refresh_if_due`] refreshes the state when it is this old, and waits up to
+/// `REFRESH_WAIT` for the refresh.
 const REFRESH_AFTER: Duration = Duration::from_secs(1);
 const REFRESH_WAIT: Duration = Duration::from_millis(100);
 const WAITERS_MAX: usize = 1024;
@@ -43,7 +44,8 @@ const WAITERS_MAX: usize = 1024;
 pub struct Registry(Arc<Shared>);
 
 struct Shared {
-    /// Has its own connections, so that reads do not queue behind an append.
+    /// The client for appends. It has its own connections, so that reads do not queue behind an
+    /// append.
     writer: Topic,
     reader: Arc<Reader>,
     waiters: mpsc::Sender<oneshot::Sender<Result<()>>>,
@@ -55,7 +57,8 @@ struct Shared {
     conflicts: AtomicU64,
 }
 
-/// Encoded records, and the state that they were decided on.
+/// Encoded records to append, with the topic id and end offset of the state from which they were
+/// computed.
 pub(crate) struct Write {
     topic_id: Option<TopicId>,
     position: i64,
@@ -91,12 +94,13 @@ pub struct RegistryMetrics {
     pub foreign_writer: bool,
     pub successes: u64,
     pub failures: u64,
-    /// Writes that were decided again because another node wrote first.
+    /// The writes that had to be computed again because another node wrote first.
     pub conflicts: u64,
 }
 
 impl Registry {
-    /// Creates a registry on `topic`, and the task that the caller must run for as long as it is used.
+    /// Creates a registry on `topic`. The caller must run the returned task for as long as the
+    /// registry is used.
     pub fn new(topic: &str, client: ClientConfig, host: Arc<dyn Host>) -> (Registry, Task) {
         let reader = Arc::new(Reader::new(Topic::new(
             topic,
@@ -115,7 +119,8 @@ impl Registry {
             failures: AtomicU64::new(0),
             conflicts: AtomicU64::new(0),
         };
-        // A restart keeps the queue. The callers whose read panicked get an error.
+        // If the reader task panics and is restarted, it keeps the queue of waiters. The callers
+        // whose read panicked get an error.
         let waiting = Arc::new(tokio::sync::Mutex::new(waiting));
         let task = Task::restarted("schema_reader", move || {
             let reader = Arc::clone(&reader);
@@ -136,7 +141,7 @@ impl Registry {
     /// Brings [`Registry::cached`] up to date.
     ///
     /// # Errors
-    /// As for [`Registry::snapshot`].
+    /// The topic could not be read to its end within 10 seconds.
     pub async fn refresh(&self) -> Result<()> {
         let (waiter, done) = oneshot::channel();
         let refresh = async {
@@ -149,13 +154,14 @@ impl Registry {
         })?
     }
 
-    /// Makes [`Registry::cached`] about a second old at most, unless the topic is unavailable. If it
-    /// then lacks a schema, try [`Registry::refresh`].
+    /// Refreshes [`Registry::cached`] if it is more than a second old, but waits only briefly. If
+    /// the cached state then lacks a schema, call [`Registry::refresh`].
     pub async fn refresh_if_due(&self) {
         let now = Instant::now();
         if now >= *self.0.refresh_due.lock() {
             let _ = timeout(REFRESH_WAIT, self.refresh()).await;
-            // Set last, so that concurrent callers wait for the refresh too.
+            // Advance the due time only after the refresh, so that concurrent callers wait for the
+            // refresh too.
             *self.0.refresh_due.lock() = now + REFRESH_AFTER;
         }
     }
@@ -182,8 +188,8 @@ impl Registry {
         all
     }
 
-    /// Returns the state as of the last refresh. Call it after waiting for a thread, not before:
-    /// each waiter could otherwise keep another copy of the indexes.
+    /// Returns the state as of the last refresh. Call this after waiting for a thread, not before:
+    /// otherwise each waiting request could keep another copy of the indexes alive.
     pub fn cached(&self) -> Snapshot {
         Snapshot {
             state: self.0.reader.state(),
@@ -208,8 +214,8 @@ impl Registry {
         counter.fetch_add(1, Relaxed);
     }
 
-    /// Returns false, without writing, if the state has changed since the records were decided.
-    /// After an error the outcome is unknown.
+    /// Appends the records, and returns `true`. Returns `false` without writing if the state has
+    /// changed since the records were computed. After an error the outcome is unknown.
     pub(crate) async fn commit(&self, write: Write) -> Result<bool> {
         let Some(topic_id) = write.topic_id else {
             return self.0.writer.create().await.map(|()| false);

@@ -24,7 +24,8 @@ pub(crate) fn context_of(subject: &str) -> &str {
     split(subject).0
 }
 
-/// Returns the stored name of `subject`, which is in `context` unless it names another.
+/// Returns the stored name of `subject`: with the prefix of `context`, unless `subject` names a
+/// context itself.
 pub(crate) fn qualify(context: &str, subject: &str) -> String {
     match split(subject) {
         ("", name) => format!("{context}{name}"),

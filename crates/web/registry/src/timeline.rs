@@ -1,8 +1,9 @@
-//! Notices that the registry's topic has gone back in time, so that no id gets a second meaning
-//! (guarantee `consistent-restore`).
+//! Detects that the registry's topic may have lost its newest records, for example in a restore, so
+//! that no schema id is assigned twice (guarantee `consistent-restore`).
 //!
-//! Clients keep the ids of the schemas that were lost. So the first new id of each context in a new
-//! timeline is far beyond the highest known one, and a record notes that this was done.
+//! Clients may still use the ids of the lost schemas. So after such a loss, which starts a new
+//! *timeline*, the first new id of each context is far beyond the highest known id, and a record
+//! notes that the ids were skipped.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -13,10 +14,12 @@ use ottla_client::ConsumerRecord;
 const SKIPPED_EPOCHS: i32 = 1_000_000;
 const SKIPPED_IDS_MIN: i32 = 100_000;
 
-/// A stretch of the topic's history in which it has lost no records. The default is the first.
+/// A period of the topic's history in which it has lost no records. The default value is the
+/// topic's first timeline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Timeline {
-    /// Leader epochs do not show a restore from before the topic was created.
+    /// Identifies the restore that the cluster came from. It is needed because leader epochs do not
+    /// reveal a restore to a point before the topic was created.
     restore_id: Option<i64>,
     epoch_skips: i32,
 }
@@ -30,7 +33,8 @@ impl Timeline {
     }
 }
 
-/// Returns how many ids a new timeline skips. It is random, because a point can be restored twice.
+/// Returns how many ids a new timeline skips. The number is random, so that two restores of the
+/// same restore point assign different ids.
 pub(crate) fn skipped_ids() -> i32 {
     SKIPPED_IDS_MIN + 16 * i32::from(Uuid::new_v4().as_fields().1)
 }

@@ -20,8 +20,8 @@ pub enum SubjectName {
     RecordName(String),
 }
 
-/// Why a key or value fails validation. The text is shown to the producer. Results hold it in a
-/// `Box`, so that they stay small on the produce path.
+/// Why a key or value fails validation. The text is shown to the producer. The error is returned in
+/// a `Box`, so that results stay small on the produce path.
 #[derive(Debug, thiserror::Error)]
 pub enum ValidationError {
     /// The framing is malformed, or the data does not match the schema.
@@ -35,7 +35,8 @@ pub enum ValidationError {
     NoRecordName,
     #[error("schema {id}: {error}")]
     Unparsable { id: SchemaId, error: Error },
-    /// The reason could name a field of a referenced schema that the producer may not see.
+    /// The data does not match the schema. The details are withheld, because they could name a
+    /// field of a referenced schema that the producer may not see.
     #[error("the data does not match schema {0}: {HIDDEN}")]
     Hidden(SchemaId),
     #[error("the validation was interrupted")]
@@ -49,12 +50,13 @@ pub struct Validator<'a> {
     payload: bool,
     may_describe: &'a dyn Fn(&str) -> bool,
     proceed: &'a dyn Fn() -> bool,
-    /// The previous record's id, and its schema if that is needed.
+    /// The schema id of the previous record, and its parsed schema if the checks need that.
     last: Option<(SchemaId, Option<Arc<Schema>>)>,
 }
 
 impl<'a> Validator<'a> {
-    /// Creates a validator of schema ids, and with `payload` also of the data.
+    /// Creates a validator that checks schema ids. If `payload` is set, it also checks the data
+    /// against the schema.
     ///
     /// `may_describe` says whether the producer has DESCRIBE on a topic. `proceed` is called during
     /// long work, and the check fails if it returns false.
@@ -119,7 +121,7 @@ impl<'a> Validator<'a> {
         schema.map_err(|error| self.shown(id, ValidationError::Unparsable { id, error }))
     }
 
-    /// Finds a version that the producer could also read from the registry.
+    /// Finds a version with this id that the producer could also read from the registry.
     fn find(&self, id: SchemaId) -> Result<&Version, Box<ValidationError>> {
         let all = self.snapshot.with_id(id);
         let mut all = all.take_while(|version| context_of(&version.subject).is_empty());
@@ -130,7 +132,8 @@ impl<'a> Validator<'a> {
         found.ok_or_else(|| ValidationError::NotRegistered(id).into())
     }
 
-    /// Returns `reason`, unless it could name a field of a referenced schema that is hidden.
+    /// Returns `reason`, or a generic error if `reason` could name a field of a referenced schema
+    /// that the producer may not see.
     fn shown(&self, id: SchemaId, reason: ValidationError) -> Box<ValidationError> {
         let visible = |subject: &str| self.can_see(subject);
         match self.find(id) {

@@ -24,7 +24,7 @@ pub struct Incompatibility {
     pub rule: &'static str,
     /// The offending field, such as `legs[].origin`. Empty for the schema as a whole.
     pub path: String,
-    /// How the two schemas differ there.
+    /// How the two schemas differ at `path`.
     pub reason: String,
 }
 

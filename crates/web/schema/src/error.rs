@@ -23,7 +23,8 @@ pub struct PayloadError {
     pub reason: String,
 }
 
-/// Boxes the error, which keeps the results on the validation path small.
+/// The result of reading a payload. The error is boxed, which keeps results small on the validation
+/// path.
 pub(crate) type PayloadResult<T = ()> = Result<T, Box<PayloadError>>;
 
 impl SchemaError {

@@ -2,13 +2,15 @@
 
 use serde_json::Value;
 
-/// The first node of a `BTreeMap`, the first capacity of a `Vec`, and a slot in either with room to
-/// grow and the allocator's overhead for a short string.
+/// Upper bounds for the memory of a parsed object (the first node of a `BTreeMap`), of an array
+/// (the first capacity of a `Vec`), and of one value in either (its slot, spare capacity, and the
+/// allocator's overhead for a short string).
 const OBJECT_BYTES: usize = 700;
 const ARRAY_BYTES: usize = 160;
 const VALUE_BYTES: usize = 128;
 
-/// The memory of `text` as a tree. Punctuation in strings counts too.
+/// Returns an upper bound for the memory of `text` once it is parsed into a tree. Brackets and
+/// commas inside strings are counted too.
 pub(crate) fn tree_bytes(text: &[u8]) -> usize {
     let marks = memchr::memchr3_iter(b'{', b'[', b',', text).map(|at| match text[at] {
         b'{' => OBJECT_BYTES,
@@ -23,7 +25,7 @@ pub(crate) fn exceeds_as_tree(text: &[u8], limit: usize) -> bool {
     text.len() > limit / (OBJECT_BYTES + 1) && tree_bytes(text) > limit
 }
 
-/// The memory of a copy of `value`.
+/// Returns an upper bound for the memory of a copy of `value`.
 pub(crate) fn value_bytes(value: &Value) -> usize {
     VALUE_BYTES
         + match value {

@@ -1,7 +1,8 @@
 //! Confluent's wire format: how a record identifies its schema.
 //!
-//! An identifier is byte 0 and a big-endian id, or byte 1 and a GUID. For Protobuf, message indexes
-//! follow. The identifier precedes the payload, or is the value of a record header.
+//! A schema identifier is the magic byte 0 followed by a big-endian id, or the magic byte 1
+//! followed by a GUID. For Protobuf, message indexes follow. The identifier precedes the payload,
+//! or is the value of a record header.
 
 use std::fmt;
 
@@ -17,9 +18,9 @@ const MAGIC_GUID: u8 = 1;
 /// How a record identifies the schema with which it was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {
-    /// Unique within a registry context.
+    /// A numeric id, which is unique within a registry context.
     Id(i32),
-    /// Derived from the schema's content. Displayed as a hyphenated UUID.
+    /// A GUID, which is derived from the schema's content. Displayed as a hyphenated UUID.
     Guid([u8; 16]),
 }
 

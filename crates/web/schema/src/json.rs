@@ -88,7 +88,8 @@ impl Json {
     }
 }
 
-/// Numbers are equal if they have the same digits. The order of members does not matter.
+/// JSON equality in which numbers are equal only if they have the same digits, and the order of
+/// object members does not matter.
 impl PartialEq for Json {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {

@@ -29,7 +29,8 @@ use crate::footprint::exceeds_as_tree;
 use crate::json::check_depth;
 use crate::source::Reference;
 
-/// The size of a payload as a tree, which some keywords and errors make the library build.
+/// The most memory that a payload may need as a parsed tree. The library builds such a tree for
+/// some keywords and errors.
 const PAYLOAD_TREE_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Debug)]
@@ -39,7 +40,8 @@ pub(crate) struct JsonSchema {
     graph: Graph,
     payload_depth: usize,
     needs_estimate: bool,
-    /// An error if a pattern needs backtracking. Such a schema is valid, but rejects all payloads.
+    /// The compiled validator, or an error if a pattern needs a backtracking regex engine. Such a
+    /// schema is valid, but rejects all payloads.
     validator: PayloadResult<Validator<MeteredText>>,
 }
 
@@ -112,13 +114,14 @@ impl JsonSchema {
     }
 }
 
-/// Returns `None` if a pattern needs backtracking.
+/// Compiles the validator. Returns `None` if a pattern needs a backtracking regex engine.
 fn compile(
     root: &Value,
     registry: &Registry<'_>,
     patterns: &mut Patterns,
 ) -> Result<Option<Validator<MeteredText>>, SchemaError> {
-    // The library wants an owned factory, and its errors cannot carry ours.
+    // The library needs a `'static` factory for the `pattern` keyword, and its error type cannot
+    // carry a [`SchemaError`]. So the patterns and the error are shared through a mutex.
     let shared = Arc::new(Mutex::new((std::mem::take(patterns), None)));
     let factory = Arc::clone(&shared);
     let of_names = PatternOptions::regex()
@@ -164,7 +167,8 @@ fn is_about_pattern(error: &ValidationError<'_>) -> bool {
     matches!(error.kind(), ValidationErrorKind::Format { format } if format == "regex")
 }
 
-/// Converts the error without quoting the value, since errors may be logged.
+/// Converts a validation error of the library. The message omits the offending value, because
+/// errors may be logged.
 fn explain(error: &ValidationError<'_>) -> Box<PayloadError> {
     let mut explained = mismatch(error.masked_with("the value"));
     if let ValidationErrorKind::Required { property } = error.kind() {

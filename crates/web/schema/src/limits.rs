@@ -9,7 +9,8 @@ pub const REFERENCES_MAX: usize = 256;
 pub(crate) const DEPTH_MAX: usize = 64;
 /// The maximum nesting depth of an Avro schema's JSON. A nullable record takes four levels.
 pub(crate) const AVRO_DEPTH_MAX: usize = 4 * DEPTH_MAX;
-/// The maximum length of a fully qualified name. Every nested definition stores a copy.
+/// The maximum length of a fully qualified name. It is limited because every nested definition
+/// stores a copy of its parent's name.
 pub(crate) const NAME_BYTES_MAX: usize = 512;
 /// The maximum number of Avro types, Protobuf declarations or JSON subschemas.
 pub(crate) const ELEMENTS_MAX: usize = 20_000;
@@ -26,7 +27,7 @@ pub(crate) fn at_most(count: usize, limit: usize, unit: &str) -> Result<(), Sche
     Ok(())
 }
 
-/// The remaining steps of an operation whose cost is not linear in its input.
+/// A work budget: the steps that remain for an operation whose cost is not linear in its input.
 #[derive(Debug)]
 pub(crate) struct Budget(pub(crate) usize);
 

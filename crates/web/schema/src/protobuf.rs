@@ -1,5 +1,5 @@
-//! Protocol Buffers. [`compile`] parses and links a file, and lowers it for prost-reflect, which
-//! checks field numbers and converts payloads to and from JSON.
+//! Protocol Buffers. [`compile`] parses a file, resolves its names, and rewrites ("lowers") it for
+//! prost-reflect, which checks field numbers and converts payloads to and from JSON.
 
 mod compare;
 mod compile;
@@ -41,7 +41,8 @@ pub(crate) struct Protobuf {
     file: Compiled,
     messages: Messages,
     decodable_bytes: usize,
-    /// The highest weight of a message, if the schema imports `Any`.
+    /// If the schema imports `Any`: the highest cost of converting one of its messages to JSON (see
+    /// `Message::weight`).
     any_weight: Option<usize>,
 }
 
@@ -131,7 +132,8 @@ impl Protobuf {
         let (message, payload) = self.messages.select(frame)?;
         let mut weight = validate::validate(&self.messages, message, payload)?;
         if let Some(heaviest) = self.any_weight {
-            // Validation does not count inside an `Any`, and a message takes at least two bytes.
+            // Validation does not count the messages inside an `Any`, so assume the worst case: the
+            // most expensive message for every two bytes of payload.
             weight = payload.len() / 2 * heaviest;
         }
         if weight > DECODED_MESSAGES_MAX

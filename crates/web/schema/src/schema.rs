@@ -44,8 +44,9 @@ enum Parsed {
 impl Schema {
     /// Parses `text`. For Protobuf it is a `.proto` file or a base64 `FileDescriptorProto`.
     ///
-    /// `references` holds the transitive references, each after its own dependencies. Of several
-    /// with one name, the first counts. Large schemas are too slow to parse on an async thread.
+    /// `references` holds the transitive references, each after its own dependencies. If several
+    /// have the same name, the first is used. Large schemas are too slow to parse on an async
+    /// thread.
     ///
     /// # Errors
     /// The schema or a reference is malformed, incomplete or exceeds a limit.
@@ -167,7 +168,8 @@ impl Schema {
         }
     }
 
-    /// Checks Avro field defaults. [`Self::parse`] does not, since older registries stored bad ones.
+    /// Checks the defaults of Avro fields. [`Self::parse`] does not check them, because older
+    /// registries have stored schemas with invalid defaults.
     ///
     /// # Errors
     /// A default does not match its field's type.
@@ -219,7 +221,7 @@ impl Schema {
     /// of work. Avro and Protobuf take time in proportion to the payload, and never call it.
     ///
     /// # Errors
-    /// Also if `proceed` returns false.
+    /// The payload is invalid, or `proceed` has returned false.
     pub fn validate_while(
         &self,
         frame: &Frame<'_>,
@@ -235,7 +237,8 @@ impl Schema {
     /// Converts the frame's payload to compact JSON. 64-bit integers are exact JSON numbers.
     ///
     /// # Errors
-    /// The payload is malformed, or too large to convert. JSON payloads are only parsed.
+    /// The payload is malformed, or too large to convert. A JSON payload is only parsed, and not
+    /// validated against the schema.
     pub fn decode(&self, frame: &Frame<'_>) -> Result<String, PayloadError> {
         guarded(|| match &self.parsed {
             Parsed::Avro(types) => avro::decode(types, frame.body),
@@ -246,7 +249,8 @@ impl Schema {
 
     /// Converts `json` to a record key or value, prefixed with the schema id `id`.
     ///
-    /// `message` names the Protobuf message, with or without its package. The default is the first.
+    /// `message` names the Protobuf message, with or without its package. The default is the
+    /// schema's first message.
     ///
     /// # Errors
     /// `json` is malformed or does not match the schema, or `message` is not defined.

@@ -40,7 +40,7 @@ fn assert_error<T>(result: Result<T, impl ToString>, expected: &str) {
     assert!(error.contains(expected), "{error:?} lacks {expected:?}");
 }
 
-/// `RULE path` of each incompatibility, or `ok`.
+/// Returns `RULE path` for each incompatibility, or `ok` if there is none.
 fn verdict(reader: &Schema, writer: &Schema, policy: Policy) -> String {
     let found = reader.incompatibilities(writer, policy);
     let found: Vec<_> = found
@@ -54,7 +54,8 @@ fn verdict(reader: &Schema, writer: &Schema, policy: Policy) -> String {
     }
 }
 
-/// Checks lines of `writer | reader | verdict`. Each schema is `template` with its `%` replaced.
+/// Checks compatibility cases, one per line as `writer | reader | verdict`. Each schema is
+/// `template` with `%` replaced by the text in the line.
 fn check_verdicts(format: Format, template: &str, table: &str) {
     for line in table
         .lines()
@@ -84,7 +85,7 @@ fn round_trip(schema: &Schema, json: &str) -> String {
 }
 
 #[test]
-fn a_header_takes_precedence_over_the_prefix() {
+fn a_schema_id_in_a_header_takes_precedence_over_the_payload_prefix() {
     let data = [0, 0, 0, 1, 2, 9];
     let frame = Frame::parse(&data, None).unwrap();
     assert_eq!((frame.id, frame.body), (SchemaId::Id(258), &[9][..]));
@@ -103,7 +104,7 @@ fn references_count_towards_the_size_limit() {
 }
 
 #[test]
-fn formats_are_incompatible_with_each_other() {
+fn schemas_of_different_formats_are_incompatible() {
     let [avro, json] =
         [Format::Avro, Format::Json].map(|format| parse(format, r#"{"type":"string"}"#, &[]));
     assert_eq!(verdict(&avro, &json, Policy::Strict), "SCHEMA_TYPE_CHANGED");

@@ -239,7 +239,8 @@ fn records_that_retention_or_compaction_removed_are_unchecked_and_not_lost() {
     run.log.next = 1;
     run.log.is_compacted = true;
     run.store_with(&batch("d"), |header| {
-        (header.base_offset, header.last_offset_delta) = (2, 1)
+        header.base_offset = 2;
+header.last_offset_delta = 1;
     });
     run.store(&["e"]);
     let observed = run.observe();

@@ -32,10 +32,11 @@ struct MessagesPage<'a> {
     rows: Vec<Row>,
     /// Whether the request is a link to one message.
     is_single: bool,
-    /// The offsets of the whole search, and those that are left.
+    /// The number of offsets that the whole search covers. `unread` of them are still to be read.
     total: u64,
     unread: u64,
-    /// The offsets from the last stable offsets on, which `total` omits.
+    /// The number of offsets at or above the last stable offsets, which open transactions hide.
+    /// `total` does not include them.
     unstable: u64,
     /// The cursor of the next request; empty at the end.
     next: String,

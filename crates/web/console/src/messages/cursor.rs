@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, ops::Range};
 
 use serde::Deserialize;
 
-/// The part of a topic that a request reads. Partitions that it does not name are left out.
+/// The offset ranges that a request reads. A partition that is not listed is not read.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) struct Cursor(pub(super) BTreeMap<i32, Range<i64>>);
@@ -21,7 +21,8 @@ impl Cursor {
         Cursor([(partition, offset..offset.saturating_add(1))].into())
     }
 
-    /// Returns the number of offsets. Compaction and transactions leave fewer records.
+    /// Returns the number of offsets in all ranges. There may be fewer records, because of
+    /// compaction and transaction markers.
     pub(super) fn offsets(&self) -> u64 {
         let ranges = self.0.values().filter(|range| !range.is_empty());
         ranges.fold(0, |sum, range| {

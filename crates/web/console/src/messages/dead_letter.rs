@@ -9,9 +9,10 @@ use super::{
     merge::Message,
 };
 
-/// For share groups, Kafka Connect (KIP-298), Kafka Streams (KIP-1034), Spring and SmallRye: the
-/// prefix of all their headers, and what follows it in the headers with the
-/// original `topic` and `partition`.
+/// The dead-letter header conventions of share groups, Kafka Connect (KIP-298), Kafka Streams
+/// (KIP-1034), Spring and SmallRye, as (prefix, infix). All headers of a convention start with the
+/// prefix, and the original topic is in the header prefix + infix + `topic`, such as
+/// `kafka_dlt-original-topic`.
 const CONVENTIONS: [(&str, &str); 5] = [
     ("__dlq.errors.", ""),
     ("__connect.errors.", ""),
@@ -38,7 +39,8 @@ fn origin<'a>(record: &Record<'a>) -> Option<(&'a str, Option<i32>)> {
         let read = |name| header(record, &format!("{prefix}{infix}{name}"));
         let topic =
             printable(read("topic")?).filter(|topic| topic.len() <= TOPIC_NAME_BYTES_MAX)?;
-        // Spring writes a binary integer; the others write text.
+        // Spring writes the partition as a binary integer, and the other frameworks write it as
+        // text.
         let partition = read("partition").and_then(|bytes| match printable(bytes) {
             Some(text) => text.parse().ok(),
             None => integer(bytes)?.try_into().ok(),
@@ -47,10 +49,12 @@ fn origin<'a>(record: &Record<'a>) -> Option<(&'a str, Option<i32>)> {
     })
 }
 
-/// Copies a message of the topic `source` for `destination`, or for its original topic if that is
-/// empty. Fails if it names none, or is a share group's dead letter without its record.
+/// Copies a message of the topic `source` for the topic `destination`. If `destination` is empty,
+/// the copy goes to the original topic that the message's headers name. Fails if they name none, or
+/// if the message is a share group's dead letter without the original record.
 ///
-/// A message that returns to a topic returns to its partition, because clients hash keys differently.
+/// A message that goes back to a topic that it came from keeps its partition there, because clients
+/// hash keys to partitions differently.
 pub(super) fn copy(
     message: &Message,
     source: &str,

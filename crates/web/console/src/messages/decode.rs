@@ -1,4 +1,5 @@
-//! Turns keys and values into text, through the schema registry where it knows them.
+//! Turns record keys and values into text, using the schema registry for data with a known schema
+//! id.
 //!
 //! JSON stays text throughout, so no number is ever rounded.
 
@@ -15,9 +16,11 @@ use serde::de::IgnoredAny;
 use super::search::{TopicRequest, View};
 use crate::{context::Context, error::PageError};
 
-/// Maximum number of remembered lookups. Binary data can look like any schema id.
+/// Maximum number of schema lookups that one request caches. Arbitrary binary data can look like
+/// any schema id.
 const SCHEMAS_MAX: usize = 256;
-/// Maximum memory of the remembered schemas, which the registry's cache may have evicted.
+/// Maximum memory of the schemas that one request caches. The request keeps them alive even if the
+/// registry's cache evicts them.
 const SCHEMAS_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Copy)]
@@ -69,12 +72,12 @@ impl Encoding {
 pub(super) struct Decoded<'a> {
     pub(super) encoding: Encoding,
     pub(super) text: Cow<'a, str>,
-    /// Why data that starts like a schema's was not decoded.
+    /// Why the data was not decoded although it seems to have a schema id.
     pub(super) problem: Option<String>,
 }
 
 impl Decoded<'_> {
-    /// Decodes without a schema. Data that does not fit `view` is shown as hex.
+    /// Decodes bytes without a schema. Data that cannot be shown as `view` asks is shown as hex.
     pub(super) fn plain(bytes: Option<&[u8]>, view: View) -> Decoded<'_> {
         let (encoding, text) = bytes.map_or((Encoding::Null, "null".into()), |bytes| {
             let decoded = match view {
@@ -106,7 +109,8 @@ impl Decoded<'_> {
     }
 }
 
-/// Returns UTF-8 without control characters other than white space.
+/// Returns the bytes as text if they are valid UTF-8 and have no ASCII control characters other
+/// than white space.
 pub(super) fn printable(bytes: &[u8]) -> Option<&str> {
     let is_binary = bytes
         .iter()
@@ -141,7 +145,8 @@ pub(super) fn registry_snapshot(cx: &Context) -> Result<Snapshot, PageError> {
     cx.console.block_on(cx.schemas())?
 }
 
-/// Decodes the records of one request with the schemas that its user may see. It blocks.
+/// Decodes the records of one request with the schemas that its user may see. Its methods block, so
+/// use it on a blocking thread.
 pub(super) struct Decoder {
     request: TopicRequest,
     snapshot: OnceCell<Result<Snapshot, PageError>>,

@@ -70,7 +70,8 @@ pub(super) async fn value(
     cx.run_blocking(read).await
 }
 
-/// The file name needs no escaping, because it is built from the name of an existing topic.
+/// Builds the response for a file download. `name` needs no escaping, because it is built from the
+/// name of an existing topic.
 fn attachment(name: &str, content_type: &str, body: Body) -> Response {
     let disposition = format!("attachment; filename=\"{name}\"");
     (
@@ -121,7 +122,8 @@ fn write_line(
 
 /// Returns the JSON fields `name` and `name_encoding`.
 fn fields(name: &str, Decoded { encoding, text, .. }: Decoded<'_>) -> String {
-    // In valid JSON, line breaks occur only between tokens.
+    // Put the JSON on one line. That is safe, because valid JSON has line breaks only between
+    // tokens.
     let json = if encoding.is_json() {
         text.replace(['\r', '\n'], " ")
     } else {

@@ -1,6 +1,7 @@
 //! Expands JSON escape sequences, which many producers write for all text outside ASCII.
 
-/// Expands the escape sequences of the `wanted` characters. Returns `None` without a backslash.
+/// Replaces the JSON escape sequences of the `wanted` characters with those characters. Returns
+/// `None` if `data` has no backslash.
 pub(super) fn expand(mut data: &[u8], wanted: fn(char) -> bool) -> Option<Vec<u8>> {
     let mut plain = Vec::new();
     while let Some(at) = memchr::memchr(b'\\', data) {
@@ -19,7 +20,8 @@ pub(super) fn expand(mut data: &[u8], wanted: fn(char) -> bool) -> Option<Vec<u8
     })
 }
 
-/// Returns equivalent JSON with readable letters. Invisible characters stay escaped.
+/// Returns equivalent JSON in which escaped letters and digits, such as `\u00f6`, are written out.
+/// Other characters stay escaped.
 pub(super) fn readable(json: String) -> String {
     let expanded = expand(json.as_bytes(), char::is_alphanumeric);
     expanded

@@ -1,9 +1,11 @@
 //! Merges the matching records of several partitions by timestamp, forwards or backwards. No IO.
 //!
 //! # Invariants
-//! * Each partition's records come in offset order, so the remaining offsets are one range per
-//!   partition. Resuming from them skips and repeats nothing, whatever the timestamps are.
-//! * Buffered records stay within the budget, except for the one that is returned next.
+//! * Each partition's records are returned in offset order, so the remaining offsets are one range
+//!   per partition. Resuming from those ranges skips and repeats nothing, whatever the timestamps
+//!   are.
+//! * The buffered records stay within the memory budget, except for the record that is returned
+//!   next.
 
 use std::{cmp::Reverse, collections::VecDeque, ops::Range};
 
@@ -20,7 +22,7 @@ const FETCHES_MAX: usize = 4;
 /// The number of offsets that the first backward fetch steps back.
 const FIRST_WINDOW: i64 = 50;
 
-/// A copy of a record, which does not keep its batch in memory.
+/// An owned copy of a record, so that the fetched batch need not stay in memory.
 pub(super) struct Message {
     pub(super) partition: i32,
     offset: i64,
@@ -78,7 +80,8 @@ impl Message {
 /// The next thing for the caller of a [`Merge`] to do.
 pub(super) enum Step {
     Emit(Message),
-    /// Fetch these, and pass each result to [`Merge::on_fetched`] or [`Merge::abandon`].
+    /// The caller must make these fetches, and pass each result to [`Merge::on_fetched`], or call
+    /// [`Merge::abandon`] if it failed.
     Fetch(Vec<Fetch>),
     Done,
 }
@@ -98,7 +101,7 @@ struct Reader {
     partition: i32,
     backwards: bool,
     unread: Range<i64>,
-    /// Matches in output order.
+    /// The buffered matching records, in the order in which they are returned.
     matches: VecDeque<Message>,
     buffer_bytes_max: usize,
     /// The timestamp that the reader has reached; `None` before its first record.
@@ -205,7 +208,8 @@ impl Reader {
         }
     }
 
-    /// Orders readers by the timestamp of their next match, as far as it is known.
+    /// Returns the key by which the next reader is chosen: the highest goes first. It is based on
+    /// the timestamp of the reader's next match, or else of the last record that it has read.
     fn priority(&self) -> (i64, bool) {
         let next = self.matches.front().map(|next| next.timestamp);
         let time = next.or(self.reached).map(|time| {
@@ -241,7 +245,9 @@ impl Reader {
         if !self.backwards {
             return self.read(fetched, requested..end.min(self.unread.end), filter);
         }
-        // Kafka's protocol only reads forwards. Step back a little less than this fetch covered.
+        // Kafka's protocol only reads forwards, so a backward scan fetches ever earlier windows.
+        // Make the next window a little smaller than the range that this fetch covered, so that it
+        // fits into one fetch.
         let first = batches(&fetched.bytes).next().and_then(Result::ok);
         let (base, last) = first.map_or((requested, requested), |(header, _)| {
             (header.base_offset, header.last_offset().get())
@@ -249,7 +255,8 @@ impl Reader {
         let start = base.min(requested);
         let window = (end - start) - (end - start) / 10 - (last - base) / 2;
         if end < self.unread.end {
-            // The newest records of the window are missing, so try again closer to them.
+            // The fetch ended before the window's newest records, which are needed first. Retry
+            // with a smaller window.
             self.window = window.min(self.window / 2).max(1);
             return Ok(());
         }
@@ -267,7 +274,8 @@ impl Reader {
         offsets: Range<i64>,
         mut filter: impl FnMut(&Record<'_>) -> bool,
     ) -> Result<(), BrokerError> {
-        // After an overflow, the reader is fetched only when its match is the next to be emitted.
+        // After an overflow, this partition is fetched again only when its match is the next to be
+        // returned, so keep at least that match even if it exceeds the budget.
         let kept_min = usize::from(self.overflowed);
         let mut matches = VecDeque::new();
         let mut bytes = 0;
@@ -318,7 +326,8 @@ mod tests {
 
     const END: i64 = 120;
 
-    /// Returns a partition's batches, whose sizes and gaps vary, as offset ranges.
+    /// Returns the offset ranges of a partition's batches, which vary in size and in the gaps
+    /// between them.
     fn log(partition: i32) -> impl Iterator<Item = Range<i64>> {
         let length = [1, 3, 10, 24, 2, 5][usize::try_from(partition).unwrap()];
         let starts = (0..END / length).map(move |index| index * length);
@@ -349,7 +358,8 @@ mod tests {
         }
     }
 
-    /// Reads the records whose offset is a multiple of 3, with a new merge for every 25 of them.
+    /// Reads all records whose offset is a multiple of 3. After every 25 matches, a new merge
+    /// resumes from the cursor, as a new page does.
     fn read(backwards: bool, budget: usize, time: fn(i32, i64) -> i64) -> Vec<Entry> {
         let cursor = Cursor((0..6).map(|partition| (partition, 1..END - 4)).collect());
         let mut merge = Merge::new(&cursor, backwards, budget);
@@ -393,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_in_timestamp_order_within_any_budget() {
+    fn merged_pages_are_in_timestamp_order_with_any_memory_budget() {
         let time =
             |partition, offset| offset * 10 * i64::from(partition + 1) + i64::from(partition);
         for budget in [0, 3_000, 1 << 20] {
@@ -408,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn unordered_timestamps_lose_and_repeat_nothing() {
+    fn the_merge_returns_each_record_once_even_if_timestamps_are_out_of_order() {
         let time = |partition, offset| (offset * 7_919 + i64::from(partition)) % 13;
         for backwards in [false, true] {
             let mut found = read(backwards, 3_000, time);

@@ -1,4 +1,4 @@
-//! The form that produces one record, optionally starting from a copy of another.
+//! The form that produces one record, optionally prefilled with a copy of an existing record.
 
 use askama::Template;
 use axum::{
@@ -38,12 +38,12 @@ enum Input {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Draft {
+pub(super) struct ProduceForm {
     key: String,
     key_format: Input,
     value: String,
     value_format: Input,
-    /// One `name=value` on each line.
+    /// The record's headers, with one `name=value` on each line.
     headers: String,
     partition: String,
 }
@@ -53,7 +53,7 @@ pub(super) struct Draft {
 struct ProducePage<'a> {
     cx: &'a Context,
     topic: &'a str,
-    draft: &'a Draft,
+    draft: &'a ProduceForm,
     /// A CSS class and a message.
     notice: Option<(&'a str, &'a str)>,
 }
@@ -67,8 +67,8 @@ pub(super) async fn form(
         let TopicRequest { cx, topic, .. } = &request;
         check_destination(cx, topic)?;
         let (draft, notice) = match &position.cursor {
-            Some(cursor) => Draft::copy(&request, cursor)?,
-            None => (Draft::empty(&request), None),
+            Some(cursor) => ProduceForm::copy(&request, cursor)?,
+            None => (ProduceForm::empty(&request), None),
         };
         render(&ProducePage {
             cx,
@@ -82,7 +82,7 @@ pub(super) async fn form(
 
 pub(super) async fn submit(
     request: TopicRequest,
-    Form(draft): Form<Draft>,
+    Form(draft): Form<ProduceForm>,
 ) -> Result<Response, PageError> {
     let cx = request.cx.clone();
     let send = move || {
@@ -114,9 +114,10 @@ pub(super) async fn submit(
     cx.run_blocking(send).await
 }
 
-impl Draft {
-    /// Preselects the schemas of a topic that has them.
-    fn empty(request: &TopicRequest) -> Draft {
+impl ProduceForm {
+    /// Returns an empty form, in which the schema format is preselected for a key or value that has
+    /// a registered schema.
+    fn empty(request: &TopicRequest) -> ProduceForm {
         let snapshot = registry_snapshot(&request.cx);
         let input = |part: Part| match &snapshot {
             Ok(snapshot)
@@ -129,18 +130,19 @@ impl Draft {
             }
             Ok(_) | Err(_) => Input::Text,
         };
-        Draft {
+        ProduceForm {
             key_format: input(Part::Key),
             value_format: input(Part::Value),
-            ..Draft::default()
+            ..ProduceForm::default()
         }
     }
 
-    /// Copies a record, with a warning if the form cannot hold all of it.
+    /// Returns a form that is filled with an existing record, and a warning if some headers could
+    /// not be copied.
     fn copy(
         request: &TopicRequest,
         cursor: &Cursor,
-    ) -> Result<(Draft, Option<&'static str>), PageError> {
+    ) -> Result<(ProduceForm, Option<&'static str>), PageError> {
         let (message, mut decoder) = Scan::single(request, Some(cursor))?;
         let record = message.record();
         let [(key, key_format), (value, value_format)] = [Part::Key, Part::Value].map(|part| {
@@ -165,7 +167,7 @@ impl Draft {
         let headers = lines.join("\n");
         let partition = message.partition.to_string();
         Ok((
-            Draft {
+            ProduceForm {
                 key,
                 key_format,
                 value,
@@ -263,7 +265,8 @@ pub(super) fn producer(cx: &Context) -> Result<Producer, PageError> {
     let mut config = ProducerConfig::new(cx.console.client_config(cx.identity()));
     config.block_max = CALL_TIMEOUT;
     config.delivery_timeout = 2 * CALL_TIMEOUT;
-    // The topic's `max.message.bytes` decides which records are too large.
+    // Lift the client's size limit, so that the topic's `max.message.bytes` decides which records
+    // are too large.
     config.request_bytes_max = config.buffer_bytes;
     config.create_missing_topics = false;
     Producer::new(config).map_err(PageError::unavailable)
@@ -278,7 +281,8 @@ pub(super) fn delivery_error(error: DeliveryError) -> PageError {
     PageError::bad_request(format!("A message was not stored: {error}"))
 }
 
-/// Logs a write, which brokers do not audit. Error messages stay out, as they can quote records.
+/// Writes a produce attempt to the audit log, because brokers do not audit writes. The error
+/// message is omitted, because it can quote the record.
 pub(super) fn audit(cx: &Context, change: &str, error: Option<&PageError>) {
     let result = match error {
         None => "OK",

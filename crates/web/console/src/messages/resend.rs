@@ -33,12 +33,13 @@ const PREVIEW_TIME: Duration = Duration::from_secs(5);
 /// The time limit for reading the previewed offsets again and sending their matches.
 const SEND_TIME: Duration = Duration::from_secs(300);
 
-/// Each field must be listed in `search::RESEND_FIELDS`.
+/// The fields of the re-send form. Each field must also be listed in `search::RESEND_FIELDS`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ResendForm {
     cursor: Option<Cursor>,
-    /// The destination topic; empty for the one in each message's dead-letter headers.
+    /// The destination topic. If empty, each message goes to the original topic that its
+    /// dead-letter headers name.
     destination: String,
     keep_headers: bool,
     confirmed: bool,
@@ -56,11 +57,12 @@ struct ResendPage<'a> {
     outcome: Outcome,
 }
 
-/// The messages that would be sent, or that were acknowledged.
+/// The result of a preview or of a confirmed re-send: how many messages would be sent, or were
+/// acknowledged, for each topic.
 #[derive(Default)]
 struct Outcome {
     counts: BTreeMap<Arc<str>, usize>,
-    /// The offsets that were read, and those after them.
+    /// The offsets that the preview has read. `rest` is the cursor of the offsets after them.
     covered: Cursor,
     rest: String,
     problem: Option<PageError>,
@@ -159,7 +161,8 @@ fn send(request: &TopicRequest, form: &ResendForm, scan: &mut Scan) -> Result<Ou
         );
         Ok(())
     });
-    // A full preview can end with offsets that do not match.
+    // Unread offsets are no timeout once `MESSAGES_MAX` messages were sent: the previewed range can
+    // end with records that do not match.
     let timed_out = scan.unread() > 0 && deliveries.len() < MESSAGES_MAX;
     let unfinished = timed_out.then(|| PageError::unavailable("The time limit was reached."));
     let mut outcome = Outcome {

@@ -17,11 +17,11 @@ use super::{
 };
 use crate::error::PageError;
 
-/// Memory for matches that wait for their turn in the merge.
+/// The memory for matching records that are buffered until the merge returns them.
 const BUFFER_BYTES: usize = 8 << 20;
 const ALL_OFFSETS: Range<i64> = 0..i64::MAX;
 
-/// A search in progress. It never reads records that arrive after it was opened.
+/// A search in progress. It never reads records that arrive after the search was opened.
 pub(super) struct Scan {
     request: TopicRequest,
     admin: Admin,
@@ -44,7 +44,8 @@ impl Scan {
         order: Order,
     ) -> Result<Scan, PageError> {
         let TopicRequest { cx, topic, search } = request;
-        // Brokers check every fetch. Checking here as well gives a denial a clear message.
+        // The brokers authorize every fetch. This additional check only gives the user a clearer
+        // error message.
         cx.require(Operation::Read, Resource::topic(topic))?;
         let admin = cx.admin();
         let filter = Filter::new(search)?;
@@ -54,7 +55,8 @@ impl Scan {
         for (partition, found) in cx.console.block_on(find_offsets(request, &admin))?? {
             let wanted = match cursor.map(|cursor| cursor.0.get(&partition)) {
                 Some(Some(range)) => range.clone(),
-                // A live tail also follows partitions that were added after it began.
+                // A partition that the cursor does not list is skipped, except by a live tail,
+                // which also follows newly added partitions.
                 Some(None) if order != Order::Live => 0..0,
                 Some(None) | None => ALL_OFFSETS,
             };
@@ -161,7 +163,8 @@ impl Scan {
         let partitions = available.map(|index| TopicPartition::new(topic.as_str(), *index));
         let ranges = self.admin.unstable_offsets(partitions.collect());
         let mut ranges = cx.console.block_on(ranges)?;
-        // A search that ends earlier is not cut short by the transaction.
+        // An open transaction hides nothing from a search that ends before the transaction's first
+        // offset.
         ranges.retain(|key, range| self.whole.0[&key.partition].end >= range.start);
         Ok(ranges
             .values()

@@ -16,7 +16,8 @@ use crate::{
     state::Console,
 };
 
-/// The fields of the re-send form, which a URL may have besides those of the search.
+/// The names of the re-send form's fields. The URL of that page may have them in addition to the
+/// search parameters.
 const RESEND_FIELDS: [&str; 5] = ["cursor", "destination", "keep_headers", "confirmed", "rest"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,13 +41,13 @@ pub(super) enum View {
     Integer,
 }
 
-/// The parameters as the form sends them. Empty ones do not restrict the search.
+/// The search parameters as the form sends them. An empty parameter does not restrict the search.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Search {
     /// Text in the key, the value or a header value.
     pub(super) q: String,
-    /// The whole key.
+    /// Text that must equal the whole key.
     pub(super) key: String,
     /// A condition on a header, such as `source`, `source=web` or `attempts>3`.
     pub(super) header: String,
@@ -54,7 +55,8 @@ pub(super) struct Search {
     pub(super) field: String,
     pub(super) order: Order,
     pub(super) partition: Option<i32>,
-    /// The first offset in the direction of `order`.
+    /// The offset at which the search starts: the highest offset if the newest come first, and
+    /// otherwise the lowest.
     pub(super) offset: Option<i64>,
     pub(super) from: String,
     pub(super) to: String,
@@ -144,7 +146,8 @@ impl FromRequestParts<Console> for TopicRequest {
         } else {
             &["cursor"]
         };
-        // Forms also send their empty fields, which are not valid numbers.
+        // Drop empty parameters before parsing: forms send their empty fields too, and an empty
+        // string is not a valid number.
         let is_filter = |pair: &&str| {
             pair.split_once('=')
                 .is_none_or(|(name, value)| !value.is_empty() && !page_fields.contains(&name))

@@ -40,14 +40,15 @@ struct Broker {
     record: BrokerRecord,
     /// The state and its CSS class.
     state: (String, &'static str),
-    /// Unknown without a description of the quorum.
+    /// The node's roles. `None` if the controller quorum could not be described.
     roles: Option<&'static str>,
     leaders: usize,
     followers: usize,
-    /// Unknown if the metadata may be stale.
+    /// The number of the broker's replicas that are out of sync. `None` if the metadata may be
+    /// stale.
     out_of_sync: Option<usize>,
     free_bytes: Option<i64>,
-    /// Unknown unless the broker responded.
+    /// The broker's current traffic. `None` if the broker did not respond.
     rates: Option<Rates>,
 }
 
@@ -91,7 +92,8 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
     })
 }
 
-/// What the nodes report now. Without DESCRIBE on the cluster, only which of them respond.
+/// What the nodes currently report. A user without DESCRIBE on the cluster only learns which nodes
+/// respond.
 struct Reports {
     quorum: Option<QuorumDescription>,
     throughput: Gathered<BTreeMap<i32, Vec<ThroughputSample>>>,
@@ -111,7 +113,8 @@ impl Reports {
         let (quorum, mut throughput, _) =
             tokio::join!(quorum, stats.broker_throughput(), sources::self_reports(cx));
         cx.set_unreachable(&throughput.unreachable);
-        // The last sample of a silent broker is not its current traffic.
+        // Drop the samples of brokers that did not respond, because their last sample is not their
+        // current traffic.
         let image = cx.image();
         let mut live: Vec<i32> = image
             .live_brokers()

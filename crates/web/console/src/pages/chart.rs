@@ -14,12 +14,13 @@ pub(super) struct Chart {
     latest: String,
     peak: String,
     span_ms: i64,
-    /// Coordinates in a 100 by 100 box.
+    /// The points of the chart, as SVG coordinates in a 100 by 100 box.
     points: String,
 }
 
 impl Chart {
-    /// Draws pairs of Unix milliseconds and value, oldest first. `label` formats a value.
+    /// Creates a chart of samples, given as (Unix milliseconds, value) with the oldest first.
+    /// `label` formats a value.
     pub(super) fn new(
         title: &'static str,
         samples: Vec<(i64, f64)>,
@@ -43,7 +44,7 @@ impl Chart {
     }
 }
 
-/// Draws the bytes in, the bytes out and the records in.
+/// Returns three charts: bytes produced, bytes consumed and records produced per second.
 pub(super) fn throughput(samples: &[ThroughputSample]) -> Vec<Chart> {
     let series = |pick: fn(Rates) -> f64| {
         samples
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn points_are_placed_by_time_and_scaled_to_the_peak() {
+    fn chart_points_are_placed_by_time_and_scaled_to_the_peak() {
         let points = |samples| Chart::new("", samples, Figure::grouped).points;
         assert_eq!(
             points(vec![(10, 0.0), (20, 8.0), (50, 2.0)]),

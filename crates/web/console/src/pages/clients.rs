@@ -1,4 +1,4 @@
-//! The connected clients, and the metrics that one of them has pushed.
+//! The list of connected clients, and the metrics that one client has pushed (KIP-714).
 
 use askama::Template;
 use axum::{
@@ -67,7 +67,8 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
     })
 }
 
-/// Returns the instance id in Kafka's notation, which topic ids have too.
+/// Returns the client instance id as a [`TopicId`], because both are UUIDs that Kafka prints in the
+/// same base64 notation.
 fn instance(client: &DescribedClient) -> Option<TopicId> {
     TopicId::new(client.instance_id)
 }

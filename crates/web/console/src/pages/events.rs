@@ -19,7 +19,8 @@ use crate::{
 
 const FILTERS: [&str; 5] = ["kind", "node", "topic", "group", "since"];
 const EVENTS_MAX: usize = 1_000;
-/// Without a filter, so that a flood moves a failure back by only a few pages.
+/// The most events that are shown without a filter. It is low, so that a flood of routine events
+/// pushes a failure back by only a few pages.
 const UNFILTERED_MAX: usize = 100;
 
 #[derive(Template)]

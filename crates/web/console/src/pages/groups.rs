@@ -50,7 +50,8 @@ fn group_columns<'a>() -> [Column<(&'a String, &'a GroupLag)>; 6] {
     ]
 }
 
-/// Returns the lag or its lower bound, unless that is zero and so says nothing.
+/// Returns the group's lag, which is a lower bound if some partitions are unknown. Returns `None`
+/// if that lower bound is zero, because it would look like no lag.
 fn known_lag(group: &GroupLag) -> Option<Lag> {
     (group.unknown_partitions == 0 || group.lag.records > 0).then_some(group.lag)
 }
@@ -101,7 +102,7 @@ fn hide_topics(cx: &Context, group: &mut GroupLag) {
     }
 }
 
-/// Returns the CSS class for a group state. An unknown one needs attention.
+/// Returns the CSS class for a group state. An unknown state is shown as a warning.
 fn tone(state: &Reported<GroupState>) -> &'static str {
     match state.known() {
         Some(GroupState::Stable) => "ok",
@@ -197,7 +198,8 @@ pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Re
     };
     let mut group = measured.value.remove(id).unwrap_or_else(unknown);
     hide_topics(&cx, &mut group);
-    // A coordinator of an older release reports only the partitions with a commit.
+    // Count assigned partitions without a lag as unknown, because a coordinator of an older release
+    // reports only the partitions that have a committed offset.
     let unknown = partitions(&group, &description)
         .into_values()
         .filter(|row| row.lag.is_none());
@@ -251,7 +253,7 @@ pub(super) async fn describe(cx: &Context, id: &str) -> Result<GroupDescription,
     }
 }
 
-/// Joins the partitions that were measured with those that are assigned.
+/// Returns a row for each partition whose lag was measured or that is assigned to a member.
 fn partitions<'a>(
     group: &'a GroupLag,
     description: &'a GroupDescription,
@@ -281,7 +283,8 @@ fn partitions<'a>(
 pub(super) async fn delete(cx: Context, Form(params): Form<Params>) -> Result<Response, PageError> {
     let id = params.get("id");
     cx.admin().delete_group(id).await?;
-    // Measuring a deleted group removes it from the sample that the list shows.
+    // Ask for the deleted group's lag. That removes the group from the cached statistics, so the
+    // list does not show it any more.
     cx.stats()?.group_details(vec![id.to_owned()]).await;
     Ok(cx.redirect("groups"))
 }

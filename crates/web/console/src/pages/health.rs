@@ -1,4 +1,5 @@
-//! Words for the cluster's health, which [`ottla_client::Health`] judges.
+//! Describes the cluster's health in words. [`ottla_client::Health`] decides what counts as a
+//! problem.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -70,7 +71,8 @@ pub(super) fn nodes_are(role: &str, ids: &[i32], state: &str) -> Option<String> 
     }
 }
 
-/// Call [`Context::set_unreachable`] first.
+/// Returns a broker's status. Call [`Context::set_unreachable`] first, so that unreachable brokers
+/// are recognized.
 pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
     let is_own = broker.broker_id.get() == cx.console.node_id;
     let full_disks = cx.full_disks.get_or_init(|| {
@@ -100,7 +102,8 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
             broker.demotion().is_some(),
             NodeStatus::Degraded(DegradationKind::Demoted),
         ),
-        // The marks of a demoted disk are those of a full one, so it comes first.
+        // Check for a demoted disk first, because the metadata marks its replicas in the same way
+        // as those of a full disk.
         (
             broker.has_demoted_disk(),
             NodeStatus::Degraded(DegradationKind::DemotedDisk),
@@ -120,13 +123,15 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
     reported.map_or(found, |reported| reported.min(found))
 }
 
-/// Returns what is wrong with a broker, in words that follow "is".
+/// Returns what is wrong with a broker, in words that complete "broker 2 is ...". `None` if nothing
+/// is wrong.
 pub(super) fn broker_problem(cx: &Context, broker: &BrokerRecord) -> Option<&'static str> {
     let status = broker_status(cx, broker);
     (status != NodeStatus::Up).then(|| status.label())
 }
 
-/// One description cannot tell a lagging voter from an entry in flight, so none counts as lagging.
+/// Returns the status of each controller. No voter is reported as lagging, because a single
+/// snapshot of the quorum cannot tell lag from a log entry that is in flight.
 pub(super) fn controllers(quorum: &QuorumDescription) -> BTreeMap<BrokerId, NodeStatus> {
     quorum.statuses(VOTER_SILENCE, i64::MIN)
 }
@@ -136,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partial_view_is_never_green_and_still_warns() {
+    fn a_user_who_sees_only_part_of_the_cluster_gets_warnings_but_never_a_green_status() {
         let mut health = Health::default();
         let tones =
             |health: &Health| [true, false].map(|is_complete| summary(health, is_complete).1);

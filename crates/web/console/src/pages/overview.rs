@@ -24,7 +24,7 @@ use crate::{
     node::BucketState,
 };
 
-/// How long the page waits for a late ping.
+/// How long the page waits for the result of a ping between two brokers that is still in flight.
 const LINKS_LIMIT: Duration = Duration::from_millis(500);
 const MAP_TOPICS_MAX: usize = 12;
 const MAP_PARTITIONS_MAX: usize = 24;
@@ -34,14 +34,14 @@ const MAP_PARTITIONS_MAX: usize = 24;
 struct Overview<'a> {
     cx: &'a Context,
     image: &'a Image,
-    /// Lists only the impaired partitions.
+    /// The cluster's health. Its list of partitions has only the partitions with a problem.
     health: Health,
     /// Whether the user may see the quorum and every topic.
     is_complete: bool,
-    /// The brokers whose traffic the charts lack.
+    /// A note that names the brokers whose traffic is missing from the charts.
     outage: Option<String>,
     charts: Vec<Chart>,
-    /// Sorted by id.
+    /// The brokers, sorted by id.
     brokers: Vec<BrokerRow<'a>>,
     quorum: Option<QuorumDescription>,
     bucket: Option<BucketState>,
@@ -141,13 +141,14 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
     };
     page.survey_topics();
     if sees_cluster && cx.staleness().is_none() {
-        add_paths(&cx, &mut page.health).await;
+        add_links_and_blocked_moves(&cx, &mut page.health).await;
     }
     render(&page)
 }
 
-/// Adds the links, and the moves that make no progress.
-async fn add_paths(cx: &Context, health: &mut Health) {
+/// Adds to `health` the state of the network links between the brokers, and the reassignments that
+/// make no progress.
+async fn add_links_and_blocked_moves(cx: &Context, health: &mut Health) {
     let admin = sources::reader(cx);
     admin.add_links(health, LINKS_LIMIT).await;
     if cx.image().reassigning_partitions() > 0 {
@@ -188,7 +189,8 @@ impl Overview<'_> {
             ranked.select_nth_unstable_by_key(MAP_TOPICS_MAX, |(rank, _)| *rank);
             ranked.truncate(MAP_TOPICS_MAX);
         }
-        // The order ignores health, so that topics stay in place during a failover.
+        // Sort the chosen topics without regard to their health, so that they stay in place during
+        // a failover.
         ranked.sort_unstable_by_key(|((_, is_internal, name), _)| (*is_internal, *name));
         self.map = ranked
             .into_iter()

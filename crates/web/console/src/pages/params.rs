@@ -9,7 +9,7 @@ use crate::{error::PageError, format::Figure};
 
 const ROWS_PER_PAGE: usize = 25;
 
-/// The fields of a query or form. A missing field equals an empty one.
+/// The fields of a query string or form. A missing field is treated as an empty field.
 #[derive(Debug, Default, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Params(BTreeMap<String, String>);
@@ -74,7 +74,8 @@ impl Params {
         move |text| wanted.is_empty() || text.to_lowercase().contains(&wanted)
     }
 
-    /// Keeps the rows of the page whose number is in the field `name`, or of the nearest page.
+    /// Reduces `rows` to one page, whose number is in the field `name`. A number that is out of
+    /// range selects the nearest page.
     pub(super) fn paginate<T>(&self, name: &str, rows: &mut Vec<T>) -> Pager {
         let total = rows.len();
         let pages = total.div_ceil(ROWS_PER_PAGE).max(1);
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_are_clamped_and_links_keep_the_filter() {
+    fn page_numbers_are_clamped_and_pager_links_keep_the_filter() {
         for (page, total, expected) in [
             ("0", 60, 0..25),
             ("x", 0, 0..0),

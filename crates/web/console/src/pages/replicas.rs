@@ -15,7 +15,8 @@ pub(super) fn status(cx: &Context, topic: &str, partition: &PartitionRecord) -> 
     let in_sync = partition.isr().len();
     let adding = partition.adding_replicas().iter();
     let adding = adding.filter(|id| !partition.isr().contains(id)).count();
-    // Pages call this for every partition, and a full ISR needs no config.
+    // Look up `min.insync.replicas` only if the ISR is not full, because pages call this function
+    // for every partition.
     let min_isr = if in_sync < replicas {
         cx.image()
             .min_insync_replicas(topic, partition.replication_factor())
@@ -38,7 +39,8 @@ pub(super) fn topic_status(cx: &Context, topic: &TopicImage) -> Status {
     all.min().unwrap_or(Status::InSync)
 }
 
-/// Returns the text to put before a sum over the topic's leaders, if one of them may be missing.
+/// Returns the prefix for a sum over the topic's partitions: "≥ " if some leader is missing or
+/// unreachable, so that the sum may be too low.
 pub(super) fn sum_mark(cx: &Context, topic: &TopicImage) -> &'static str {
     let mut leaders = topic
         .partitions

@@ -39,7 +39,7 @@ struct Preview<'a> {
     rows: Vec<PlannedReset>,
 }
 
-/// The totals of a plan over all its pages.
+/// The total effect of a planned reset on all partitions, not only those on the current page.
 #[derive(Default)]
 struct Effect {
     replayed: u64,

@@ -23,7 +23,8 @@ use crate::{
     format,
 };
 
-/// After this time the diff is still correct, but may not be minimal.
+/// The time limit for computing a diff. A diff that reaches the limit is still correct, but may not
+/// be minimal.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(50);
 
 #[derive(Template)]
@@ -129,7 +130,8 @@ fn diff(old: &str, new: &str) -> Vec<(&'static str, String)> {
     let [old, new]: [Vec<&str>; 2] = [old, new].map(|text| text.lines().collect());
     let deadline = (tokio::time::Instant::now() + DIFF_TIMEOUT).into_std();
     let mut hook = Replace::new(Capture::new());
-    // `TextDiff` would compile all of the library's algorithms, a third of this crate's code.
+    // Call the Myers algorithm directly. `TextDiff` would compile in all of the library's
+    // algorithms, a third of this crate's machine code.
     let Ok(()) = myers::diff_deadline_raw(
         &mut hook,
         &old,

@@ -171,7 +171,7 @@ fn quota_columns<'a>() -> [Column<QuotaRow<'a>>; 3] {
             )
         }),
         Column::Text("quota", |row| Some(row.key.to_owned())),
-        // Limits may be fractions.
+        // Sort keys are integers, so scale the limit, which may be a fraction.
         Column::Amount("limit", |row| (row.value * 1e6).whole()),
     ]
 }

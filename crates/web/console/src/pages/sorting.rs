@@ -8,7 +8,7 @@ use askama::Template;
 use super::params::{Pager, Params};
 use crate::error::PageError;
 
-/// The query fields of one table.
+/// The names of the query parameters that page and sort one table.
 #[derive(Clone, Copy)]
 pub(super) struct Table {
     pub(super) page: &'static str,
@@ -16,7 +16,7 @@ pub(super) struct Table {
     pub(super) order: &'static str,
 }
 
-/// The fields of a page's first table.
+/// The query parameters of a page's main table.
 pub(super) const MAIN: Table = Table {
     page: "page",
     sort: "sort",
@@ -25,11 +25,11 @@ pub(super) const MAIN: Table = Table {
 
 /// A sortable column: its name in the URL, and how to read a row's value. `None` is unknown.
 pub(super) enum Column<T> {
-    /// Starts with A, ignoring case.
+    /// A text column. It is first sorted in ascending order, ignoring case.
     Text(&'static str, fn(&T) -> Option<String>),
-    /// An id, rank or time, which starts with the lowest.
+    /// A column of ids, ranks or times. It is first sorted in ascending order.
     Ordinal(&'static str, fn(&T) -> Option<i128>),
-    /// A count, size or rate, which starts with the highest.
+    /// A column of counts, sizes or rates. It is first sorted in descending order.
     Amount(&'static str, fn(&T) -> Option<i128>),
 }
 
@@ -108,9 +108,9 @@ impl Table {
         })
     }
 
-    /// For a table whose `remote` columns need requests to brokers, returns the
-    /// indexes of the rows whose remote values [`Table::show`] needs: all if they decide the order,
-    /// else those of the page.
+    /// Returns the indexes of the rows whose `remote` columns must be loaded from the brokers
+    /// before [`Table::show`]. That is all rows if the table is sorted by such a column, and
+    /// otherwise only the rows of the requested page.
     pub(super) fn rows_to_load<T>(
         self,
         params: &Params,
@@ -186,7 +186,7 @@ mod tests {
     const COLUMNS: [Column<Option<i128>>; 1] = [Column::Amount("size", |row| *row)];
 
     #[test]
-    fn rows_are_sorted_by_value_before_paging_and_unknown_ones_come_last() {
+    fn rows_are_sorted_by_value_before_paging_and_unknown_values_come_last() {
         let all = || Vec::from_iter([None].into_iter().chain((1..=26).map(Some)));
         for (query, expected, next) in [
             ("sort=size&page=2", [Some(1), None], "asc"),

@@ -1,4 +1,4 @@
-//! Reads that several pages share.
+//! Queries and permission checks that several pages share.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +11,7 @@ use ottla_metadata::{Image, TopicImage};
 use super::health::nodes_are;
 use crate::{context::Context, error::PageError};
 
-/// The longest wait for data that a page can do without.
+/// The timeout for optional data, without which a page can still be shown.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the user's admin client with a short timeout.
@@ -23,12 +23,14 @@ pub(super) fn sees_topic(cx: &Context, name: &str) -> bool {
     cx.allows(Operation::Describe, Resource::topic(name))
 }
 
-/// Returns whether to offer a change. Brokers authorize the change itself.
+/// Returns whether the page should show the controls for a change. The brokers still authorize the
+/// change itself.
 pub(super) fn may(cx: &Context, operation: Operation, resource: Resource<'_>) -> bool {
     cx.full_access && cx.allows(operation, resource)
 }
 
-/// Looks up a topic. The permission is checked first, so that names cannot be probed.
+/// Looks up a topic. The permission is checked first, so that a user cannot find out which hidden
+/// topics exist.
 pub(super) fn topic(cx: &Context, name: &str) -> Result<Arc<TopicImage>, PageError> {
     cx.require(Operation::Describe, Resource::topic(name))?;
     let found = cx.image().topic(name).cloned();
@@ -40,8 +42,8 @@ pub(super) fn is_internal(topic: &str) -> bool {
     topic.starts_with('_')
 }
 
-/// Returns the sum of the log directories of each broker that responds, with the sizes of
-/// `partitions`. Notes in `cx` which brokers have a failed one.
+/// Returns for each broker that responds its log directories merged into one, with the sizes of
+/// `partitions`. Records in `cx` which brokers have a failed log directory.
 pub(super) async fn log_dirs(
     cx: &Context,
     partitions: &[TopicPartition],
@@ -66,7 +68,7 @@ pub(super) async fn log_dirs(
     all
 }
 
-/// Returns what the live brokers report of themselves, and notes it in `cx`.
+/// Returns the health that the live brokers report about themselves, and stores it in `cx`.
 pub(super) async fn self_reports(cx: &Context) -> &Health {
     let mut brokers = Vec::new();
     if cx.allows(Operation::Describe, Resource::CLUSTER) {
@@ -85,8 +87,8 @@ fn merge(mut sum: LogDir, dir: LogDir) -> LogDir {
     sum
 }
 
-/// Explains which brokers a page lacks data from. A fenced broker matters only if it has left
-/// partitions without a leader.
+/// Returns a note that names the brokers whose data is missing from a page. Fenced brokers are
+/// named only if some partition has no leader.
 pub(super) fn outage(image: &Image, unreachable: &[i32]) -> Option<String> {
     let mut ids: Vec<i32> = image
         .fenced_brokers()

@@ -81,7 +81,8 @@ struct Settings<'a> {
     params: &'a Params,
     topic: &'a str,
     partitions: usize,
-    /// Overrides first. Empty if the user may not describe configs.
+    /// The topic's configs, with those that are set on the topic first. Empty if the user may not
+    /// describe configs.
     configs: Vec<(String, ConfigEntry)>,
 }
 
@@ -119,7 +120,7 @@ pub(super) async fn show(
     })
 }
 
-/// Restates a config in milliseconds or bytes in a larger unit.
+/// Formats the value of a `.ms` or `.bytes` config in a larger unit, such as `7 d`.
 pub(super) fn readable(key: &str, value: &str) -> Option<String> {
     let format: fn(&i64) -> String = match key.rsplit('.').next()? {
         "ms" => Figure::duration,
@@ -133,7 +134,7 @@ pub(super) fn readable(key: &str, value: &str) -> Option<String> {
     }
 }
 
-/// Changes one config, so that concurrent changes to others are kept.
+/// Changes only one config, so that concurrent changes to other configs are not overwritten.
 pub(super) async fn alter(
     cx: Context,
     Path(name): Path<String>,

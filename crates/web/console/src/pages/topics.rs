@@ -38,7 +38,7 @@ struct List<'a> {
 struct TopicRow<'a> {
     name: &'a str,
     status: Status,
-    /// Unknown without DESCRIBE_CONFIGS on the topic.
+    /// The topic's `cleanup.policy`. `None` if the user lacks DESCRIBE_CONFIGS on the topic.
     cleanup_policy: Option<String>,
     partitions: usize,
     replication_factor: Option<usize>,
@@ -117,7 +117,8 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
         cleanup_policies(&cx, wanted)
     );
     cx.set_unreachable(&stats.unreachable);
-    // Unreachable brokers also change the status of rows that were not loaded.
+    // Rebuild all rows, not only the loaded page: an unreachable broker changes the status of every
+    // row.
     for (at, updated) in rows.iter_mut().enumerate() {
         *updated = row(at, &stats.value);
         updated.cleanup_policy = policies.remove(updated.name);
@@ -153,7 +154,7 @@ struct Partitions<'a> {
     topic: &'a str,
     outage: Option<String>,
     total: TopicRow<'a>,
-    /// `None` unless the topic is uploaded.
+    /// The topic's size in object storage. `None` if the topic is not uploaded.
     bucket_bytes: Option<u64>,
     rows: Vec<PartitionRow<'a>>,
     table: Sorted,
@@ -198,7 +199,7 @@ pub(super) async fn show(
     let remote = ["start", "end", "size"];
     let loaded = MAIN.rows_to_load(&params, &rows, &partition_columns(), &remote)?;
     let key = |index: i32| TopicPartition::new(name.as_str(), index);
-    // A query for a partition without a leader would only time out.
+    // Query only the partitions that have a leader, because any other query would time out.
     let led: Vec<TopicPartition> = loaded
         .iter()
         .filter_map(|at| rows[*at].state.leader().map(|_| key(rows[*at].index)))

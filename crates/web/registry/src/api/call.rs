@@ -26,9 +26,11 @@ const LISTED_BYTES_MAX: usize = 16 << 20;
 
 pub(super) struct Request {
     pub(super) caller: Arc<dyn Caller>,
-    /// The prefix of the context in `/contexts/{context}/...`, or else of the default context.
+    /// The prefix of the context that the path `/contexts/{context}/...` names. Empty for the
+    /// default context.
     pub(super) context: String,
-    /// The `{subject}` of the path, or else the `subject` parameter where it selects a context.
+    /// The `{subject}` of the path. For a route without a subject in its path, the query parameter
+    /// `subject`, which selects a context.
     pub(super) subject: String,
     /// The path's other variable: a version, id, GUID or context name.
     pub(super) item: String,
@@ -44,7 +46,8 @@ pub(super) struct Call<'a> {
     pub(super) state: &'a State,
     /// The stored name of the request's subject or context.
     pub(super) subject: &'a str,
-    /// The form of the schema text in the response, if not the stored one.
+    /// The requested format of the schema text in the response. `None` returns the text as it is
+    /// stored.
     pub(super) format: Option<&'a str>,
     pub(super) proceed: Proceed<'a>,
 }
@@ -54,11 +57,12 @@ pub(super) struct Call<'a> {
 pub(super) struct Reply {
     pub(super) body: String,
     pub(super) records: Vec<Record>,
-    /// Who is charged for the records, if not the caller.
+    /// The tenant whose storage quota the records count against. `None` means the caller.
     pub(super) owner: Option<Tenant>,
     /// The subject that the request acted on, if it named an alias.
     pub(super) resolved: Option<String>,
-    /// Whether a newer state could hold a better match, so that a cached one must not be used.
+    /// Whether a newer state could give a different response, so that this reply must not be sent
+    /// if it came from the cached state.
     pub(super) is_provisional: bool,
 }
 
@@ -74,7 +78,7 @@ impl Reply {
         Reply::text(body.into().to_string())
     }
 
-    /// Responds with a list, which is limited while it is built.
+    /// Responds with a JSON list. Fails as soon as the list exceeds `LISTED_BYTES_MAX`.
     pub(super) fn list(items: impl Iterator<Item = impl Into<Value>>) -> Result<Reply> {
         let mut body = "[".to_owned();
         for (count, item) in items.enumerate() {
@@ -96,7 +100,8 @@ impl Request {
     /// Requires a permission on a subject's topic, or on the cluster if `scope` is a whole context.
     pub(super) fn authorize(&self, operation: Operation, scope: &str) -> Result<()> {
         let resource = match split(scope).1 {
-            // Every client needs the settings that its subjects inherit.
+            // Anyone may read a context's settings, because every client needs the settings that
+            // its subjects inherit.
             "" if operation == Operation::Describe => return Ok(()),
             "" => Resource::CLUSTER,
             _ => Resource::topic(topic_of(scope)),
@@ -133,7 +138,8 @@ impl<'a> Call<'a> {
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// Returns whether a listing includes an item, given `deleted` and `deletedOnly`.
+    /// Returns whether a listing includes an item, according to the query parameters `deleted` and
+    /// `deletedOnly`.
     pub(super) fn lists(&self, is_deleted: bool) -> bool {
         if self.flag("deletedOnly") {
             is_deleted
@@ -163,14 +169,16 @@ impl<'a> Call<'a> {
         self.request.authorize(operation, scope)
     }
 
-    /// Returns `reply` with a config or mode to write, if the caller may store it.
+    /// Adds a config or mode record to `reply`. Fails if the record would exceed the caller's
+    /// storage quota.
     pub(super) fn storing(&self, reply: Reply, record: Record) -> Result<Reply> {
         let tenant = self.request.caller.tenant();
         self.state.charges.check_record(tenant, &record)?;
         Ok(reply.after(vec![record]))
     }
 
-    /// Fails if another registry wrote the topic's last record, because it may still be running.
+    /// Fails if another schema registry wrote the topic's last record, because that registry may
+    /// still be running.
     pub(super) fn check_sole_writer(&self) -> Result<()> {
         self.state.foreign_offset.map_or(Ok(()), |offset| {
             Err(Code::NotPermitted.with(format!(
@@ -199,7 +207,7 @@ impl<'a> Call<'a> {
             .ok_or_else(|| Error::subject_not_found(self.subject))
     }
 
-    /// Parses the path's version. `None` is the latest.
+    /// Parses the version in the path. Returns `None` for `latest` and -1.
     pub(super) fn version_number(&self) -> Result<Option<i32>> {
         let text = &self.request.item;
         match text.parse() {
@@ -211,7 +219,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Returns the version that the path names, which may be soft-deleted if `deleted`.
+    /// Returns the version that the path names. Soft-deleted versions are found only if `deleted`
+    /// is set.
     pub(super) fn version(&self, deleted: bool) -> Result<&'a Version> {
         let number = self.version_number()?;
         self.check_subject_exists(deleted)?;
@@ -228,7 +237,8 @@ impl<'a> Call<'a> {
 
     /// Returns a schema's text in the requested `format`.
     pub(super) fn text(&self, version: &Version) -> Result<String> {
-        // This format includes the text of the references.
+        // The format `resolved` includes the text of the referenced schemas, so the caller must be
+        // allowed to see them.
         if self
             .format
             .is_some_and(|format| format.eq_ignore_ascii_case("resolved"))

@@ -74,7 +74,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Reply> {
         } else {
             &name
         };
-        // If both spellings of the level are given, `compatibility` counts.
+        // If a request has both `compatibility` and `compatibilityLevel`, `compatibility` wins.
         if name != "compatibilityLevel" || !changed.contains_key("compatibility") {
             config.insert(stored.to_owned(), value.clone());
             changed.insert(name, value);
@@ -119,7 +119,8 @@ pub(super) fn set_mode(call: &Call<'_>) -> Result<Reply> {
         call.check_sole_writer()?;
     }
     if mode == Mode::Import {
-        // An import chooses ids, which all subjects share.
+        // IMPORT mode needs a permission on the cluster, because an import chooses schema ids,
+        // which all subjects share.
         call.authorize(Operation::AlterConfigs, "")?;
         if !call.flag("force")
             && call.state.mode(call.subject) != mode

@@ -1,4 +1,5 @@
-//! Soft deletion, which keeps a schema readable by id, and permanent deletion, which must follow it.
+//! Deletes subjects and versions. A soft deletion keeps a schema readable by id, and must precede a
+//! permanent deletion.
 
 use std::sync::Arc;
 
@@ -29,7 +30,8 @@ pub(super) fn subject(call: &Call<'_>) -> Result<Reply> {
     }
     let mut records = delete(call, &versions)?;
     if !permanent {
-        // Compaction keeps one such record per subject, so it must cover those before it.
+        // Compaction keeps only the last DELETE_SUBJECT record of a subject, so this record must
+        // also cover the versions that were deleted earlier.
         let last = call
             .state
             .versions(subject, true)
@@ -65,7 +67,8 @@ pub(super) fn version(call: &Call<'_>) -> Result<Reply> {
     Ok(reply(number.into(), version, records))
 }
 
-/// A deletion is never refused, so what it leaves stays with the owner of the `deleted` version.
+/// Builds the reply to a deletion. A deletion is never refused for lack of quota, so its records
+/// are charged to the owner of the `deleted` version and not to the caller.
 fn reply(body: Value, deleted: &Version, records: Vec<Record>) -> Reply {
     Reply {
         owner: Some(deleted.owner.clone()),
@@ -73,7 +76,8 @@ fn reply(body: Value, deleted: &Version, records: Vec<Record>) -> Reply {
     }
 }
 
-/// A context exists only while it has subjects, so there is nothing to write.
+/// Deletes a context, which must be empty. A context exists only while it has subjects, so there is
+/// nothing to write.
 pub(super) fn context(call: &Call<'_>) -> Result<Reply> {
     if call
         .state
@@ -86,7 +90,8 @@ pub(super) fn context(call: &Call<'_>) -> Result<Reply> {
     Ok(Reply::default())
 }
 
-/// Checks that `versions` can be deleted, and returns all records except a soft deletion's own.
+/// Checks that `versions` can be deleted, and returns the records to write. For a soft deletion,
+/// the caller adds the record that marks the versions as deleted.
 fn delete(call: &Call<'_>, versions: &[&Version]) -> Result<Vec<Record>> {
     call.check_writable()?;
     let state = call.state;
@@ -97,7 +102,8 @@ fn delete(call: &Call<'_>, versions: &[&Version]) -> Result<Vec<Record>> {
         *other.subject != *subject || found.is_err()
     };
     for version in versions {
-        // A soft-deleted referrer is still readable by id, so it needs its references.
+        // A soft-deleted schema is still readable by id, so the schemas that it refers to cannot be
+        // deleted permanently.
         let mut referrers = state.find(&Lookup::ReferrersOf(
             Arc::clone(&version.subject),
             version.version,
@@ -112,7 +118,8 @@ fn delete(call: &Call<'_>, versions: &[&Version]) -> Result<Vec<Record>> {
     }
     let mut records = Vec::new();
     if permanent {
-        // Newest first, which the state removes without moving the others.
+        // Delete the newest version first, so that the state removes each version from the end of
+        // its list.
         records.extend(
             versions
                 .iter()

@@ -29,12 +29,14 @@ type Handler = fn(&Call<'_>) -> Result<Reply>;
 #[derive(Clone, Copy)]
 pub(super) struct Route {
     method: &'static str,
-    /// The path, with variables in braces. A final `{subject?}` may be missing.
+    /// The path, with variables in braces. A final `{subject?}` is optional.
     path: &'static str,
-    /// `None` if the handler filters its results instead.
+    /// The permission that the caller needs on the subject. `None` if the handler instead filters
+    /// its results by what the caller may see.
     permission: Option<Operation>,
     handler: Handler,
-    /// Whether a successful response never changes, except by a permanent deletion.
+    /// Whether the route may be served from the cached state, because a successful response never
+    /// changes except by a permanent deletion.
     pub(super) may_use_cache: bool,
 }
 
@@ -71,7 +73,8 @@ const ROUTES: &[Route] = &[
     cached("schemas/types", |_| Ok(Reply::json(["AVRO", "JSON", "PROTOBUF"]))),
     cached("v1/metadata/id", cluster_id),
     cached("v1/metadata/version", |_| Ok(Reply::json(json!({"version": env!("CARGO_PKG_VERSION")})))),
-    // Serializers ask before they derive a subject from the topic. Associations cannot be created.
+    // Serializers ask for a topic's associations before they derive the subject from the topic
+    // name. The list is always empty, because associations are not supported.
     cached("associations/resources/{namespace}/{name}", |_| Ok(Reply::json(json!([])))),
 ];
 
@@ -164,12 +167,14 @@ impl Route {
         matches!(self.method, "POST" | "PUT")
     }
 
-    /// Checks the permission on the subject as it is named, which needs no body and no state.
+    /// Checks the permission on the subject as the request names it, before aliases are resolved.
+    /// This needs neither the body nor the registry's state.
     pub(super) fn authorize(self, request: &Request) -> Result<()> {
         self.authorize_subject(request, &qualify(&request.context, &request.subject))
     }
 
-    /// Runs the handler of an authorized request. The target of an alias needs the permission too.
+    /// Runs the handler of an authorized request. If the subject is an alias, the caller needs the
+    /// permission on its target too.
     pub(super) fn handle(
         self,
         request: &Request,
@@ -179,7 +184,7 @@ impl Route {
         let state = &*snapshot.state;
         let named = qualify(&request.context, &request.subject);
         let mut resolved = None;
-        // Config and mode requests address the alias itself.
+        // Resolve an alias, except in config and mode requests, which address the alias itself.
         if !self.path.ends_with("{subject?}")
             && !request.subject.is_empty()
             && let Some(config) = state.configs.get(&named)
@@ -207,7 +212,8 @@ impl Route {
         })
     }
 
-    /// Matches a path, and returns its subject and its other variable, each empty if there is none.
+    /// Matches a path against the route. Returns its `{subject}` and its other variable, each empty
+    /// if the route lacks it.
     fn variables<'a>(&self, segments: &[&'a str]) -> Option<(&'a str, &'a str)> {
         let mut subject = "";
         let mut item = "";

@@ -1,4 +1,5 @@
-//! Look-ups by schema id and GUID. A schema is visible if one of its subjects is.
+//! Look-ups by schema id and GUID. A caller may see a schema if it may see one of the schema's
+//! subjects.
 
 use std::collections::BTreeSet;
 

@@ -26,13 +26,15 @@ pub(super) fn register(call: &Call<'_>) -> Result<Reply> {
     }
     let json: SchemaJson = call.body(Code::InvalidSchema)?;
     let call = &call.with_default_format(json.text_format());
-    let [id, number] = [json.id, json.version].map(|chosen| chosen.filter(|number| *number > 0));
+    let id = json.id.filter(|id| *id > 0);
+let number = json.version.filter(|number| *number > 0);
     let mut candidate = candidate(call, json)?;
     let is_chosen = |known: &&Version| {
         id.is_none_or(|id| id == known.id) && number.is_none_or(|number| number == known.version)
     };
     let mut known = candidate.registered(false)?.filter(is_chosen);
-    // An imported schema is stored as it comes.
+    // Only a normal registration inherits metadata and rules. An imported schema, which has an id,
+    // is stored unchanged.
     if known.is_none() && id.is_none() && candidate.inherit()? {
         known = candidate.registered(false)?.filter(is_chosen);
     }
@@ -41,7 +43,7 @@ pub(super) fn register(call: &Call<'_>) -> Result<Reply> {
     }
     call.check_writable()?;
     let owner = call.request.caller.tenant();
-    let version = candidate.into_version([id, number], owner, &|subject| call.can_see(subject))?;
+    let version = candidate.into_version(id, number, owner, &|subject| call.can_see(subject))?;
     call.state.charges.check(owner, version.bytes())?;
     let context = split(call.subject).0;
     let mut records = vec![Record::schema(&version, false)];
@@ -60,7 +62,8 @@ pub(super) fn look_up(call: &Call<'_>) -> Result<Reply> {
     call.describe(found.ok_or_else(|| Code::SchemaNotFound.with("Schema not found"))?)
 }
 
-/// Checks compatibility with the version in the path, or without one as a registration would.
+/// Checks compatibility with the version in the path. If the path has no version, checks against
+/// the same versions as a registration would.
 pub(super) fn check(call: &Call<'_>) -> Result<Reply> {
     let mut versions: Vec<&Version> = call.snapshot.versions(call.subject).rev().collect();
     if !call.request.item.is_empty() {

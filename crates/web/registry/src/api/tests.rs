@@ -13,7 +13,7 @@ use ottla_budget::Tenant;
 use super::{call::Reply, routes};
 use crate::{Caller, Error, Snapshot, candidate::Proceed, state::State, subject::context_of};
 
-/// May do anything, except that only `admin` has access to the topic `secret`.
+/// A caller that may do anything, except that only `admin` has access to the topic `secret`.
 struct User(Tenant);
 
 impl Caller for User {
@@ -87,7 +87,8 @@ impl Model {
         state.charges.ledger.set_capacity(bytes);
     }
 
-    /// Keeps each key's last record unless it is a tombstone, and restarts from the result.
+    /// Simulates compaction and a restart: keeps each key's last record unless it is a tombstone,
+    /// and loads the state from the result.
     fn compact(&mut self) {
         let log = std::mem::take(self).log;
         for (at, (key, value, owner)) in log.iter().enumerate() {
@@ -109,11 +110,15 @@ fn contents(state: &State) -> String {
 
 proptest! {
     #[test]
-    fn compaction_changes_nothing_and_ids_keep_their_schemas(steps in prop::collection::vec((0..8, 0..3_usize, 1..5_i32), 0..60)) {
-        let (mut model, mut ids) = (Model::default(), HashMap::new());
+    fn compacting_the_topic_changes_no_state_and_an_id_never_gets_another_schema(
+        steps in prop::collection::vec((0..8, 0..3_usize, 1..5_i32), 0..60)
+    ) {
+        let mut model = Model::default();
+        let mut ids = HashMap::new();
         for (action, subject, number) in steps {
             let subject = ["a", "b", ":.c:a"][subject];
-            let (path, permanent) = (format!("/subjects/{subject}"), action % 2 == 0);
+            let path = format!("/subjects/{subject}");
+            let permanent = action % 2 == 0;
             match action {
                 0..3 => {
                     let schema = json!({"type": "record", "name": "R", "doc": number.to_string(), "fields": []});
@@ -174,7 +179,7 @@ fn a_full_registry_accepts_only_known_schemas_until_one_is_deleted() {
 }
 
 #[test]
-fn another_registry_may_respell_a_schema_but_not_change_it() {
+fn another_registry_may_reformat_the_schema_of_an_id_but_not_change_it() {
     let avro = r#"{"type":"record","name":"R","fields":[{"name":"x","type":"int"}]}"#;
     let proto = r#"syntax = "proto3"; message R { int32 x = 1; }"#;
     for (format, text, respelled) in [

@@ -1,5 +1,5 @@
-//! Who is charged for the registry's state, which every broker keeps in memory (guarantee
-//! `tenant-fairness`).
+//! Accounts each tenant's share of the registry's state, which every broker keeps in memory
+//! (guarantee `tenant-fairness`).
 
 use std::{
     collections::HashMap,
@@ -21,9 +21,11 @@ const STORED_BYTES_MAX: usize = 256 << 20;
 #[derive(Clone)]
 pub(crate) struct Charges {
     pub(crate) ledger: Ledger,
-    /// The owner and the bytes of each config, mode and highest id. A version has its own.
+    /// The owner and the charged bytes of each config, mode and NOOP record. A schema version
+    /// stores its owner itself.
     records: HashMap<Key, (Tenant, usize)>,
-    /// Counted here because handlers cannot change the ledger.
+    /// The number of writes that were refused. It is not counted in the ledger, because handlers
+    /// only have read access to the state.
     refusals: Arc<AtomicU64>,
 }
 
@@ -50,7 +52,8 @@ impl Charges {
         )))
     }
 
-    /// Fails unless `tenant` may write a config or mode. The global ones can always be written.
+    /// Fails if writing this config or mode would exceed the quota of `tenant`. The global config
+    /// and mode can always be written.
     pub(crate) fn check_record(
         &self,
         tenant: &Tenant,
@@ -82,7 +85,8 @@ impl Charges {
     }
 }
 
-/// The memory of a record's entries in two maps and in one copy of them.
+/// Estimates the memory of a record's entries in the two maps that hold it, and in one copy of
+/// those maps.
 fn record_bytes(key: &Key, owner: &Tenant, value_bytes: usize) -> usize {
     const ENTRY_BYTES: usize = 768;
     let subject_bytes = key.subject.as_ref().map_or(0, String::len);

@@ -1,4 +1,5 @@
-//! Brings the state up to the end of the topic when somebody asks. Concurrent callers share a read.
+//! Reads the registry's topic to its end on demand, and updates the state. Concurrent callers share
+//! one read.
 
 use std::{ops::Range, sync::Arc};
 
@@ -23,7 +24,7 @@ const IN_PLACE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Reader {
     topic: Topic,
-    /// Only [`Reader::run`] changes it.
+    /// The current state. Only [`Reader::run`] changes it.
     state: Mutex<Arc<State>>,
 }
 
@@ -39,12 +40,14 @@ impl Reader {
         Arc::clone(&self.state.lock())
     }
 
-    /// Answers each waiter after a refresh that began after it arrived.
+    /// Serves refresh requests. Each waiter is answered by a refresh that began after the waiter
+    /// arrived.
     pub(super) async fn run(
         self: Arc<Self>,
         waiting: &mut mpsc::Receiver<oneshot::Sender<Result<()>>>,
     ) {
-        // After a panic the state may have half of a change, so the first refresh loads it again.
+        // Start from an empty state: after a panic the old state may hold half of a change, so the
+        // first refresh must load everything again.
         self.publish(Arc::default());
         let mut waiters = Vec::new();
         let mut leader_epoch = None;
@@ -56,7 +59,9 @@ impl Reader {
         }
     }
 
-    /// `leader_epoch` is the last in which the log was known to have the records of the state.
+    /// Brings the state up to date, or reloads it if the topic was replaced or has lost records.
+    /// `leader_epoch` is the last leader epoch in which the log was known to contain all records of
+    /// the state.
     async fn refresh(&self, leader_epoch: &mut Option<i32>) -> Result<()> {
         let Some(topic_id) = self.topic.id().await? else {
             self.publish(Arc::default());
@@ -64,9 +69,9 @@ impl Reader {
         };
         let end = self.topic.end().await?;
         let timeline = Timeline::new(self.topic.host.restore_id(), end.leader_epoch);
-        let may_continue = (self.state().topic_id, self.state().timeline)
-            == (Some(topic_id), timeline)
-            && self.state().position <= end.offset;
+        let is_same_topic = self.state().topic_id == Some(topic_id);
+let is_same_timeline = self.state().timeline == timeline;
+let may_continue = is_same_topic && is_same_timeline && self.state().position <= end.offset;
         if may_continue
             && (*leader_epoch == end.leader_epoch || self.has_last_record(*leader_epoch).await?)
         {
@@ -78,8 +83,9 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns whether a new leader has all records of the state, which the leader of `known_epoch` had. A
-    /// forced promotion removes some, and others may have their offsets by now.
+    /// Returns whether the new leader still has the state's last record, which the leader of
+    /// `known_epoch` had. A forced promotion of a mirror removes records, and new records may have
+    /// reused their offsets.
     async fn has_last_record(&self, known_epoch: Option<i32>) -> Result<bool> {
         let Some(last) = self
             .state()
@@ -99,7 +105,8 @@ impl Reader {
         while position < end {
             let (records, next) = self.read(position).await?;
             if has_gap(&records, position..next) {
-                // Compaction or DeleteRecords has overtaken this node, and may have removed tombstones that it needs.
+                // Reload everything: compaction or DeleteRecords has removed records that this node
+                // had not read yet, which may include tombstones.
                 return self.load(topic_id, timeline, end).await;
             }
             if copy.is_some() || !self.apply_in_place(topic_id, &records, next) {
@@ -122,7 +129,8 @@ impl Reader {
         while state.position < end {
             let (records, next) = self.read(state.position).await?;
             if has_gap(&records, state.position..next) {
-                // Compaction may have dropped a record in favour of one beyond `end`.
+                // Extend the read: compaction may have removed a record because a newer record with
+                // its key is beyond `end`.
                 end = self.topic.end().await?.offset;
             }
             state = apply_to_copy(state, records, next).await?;
@@ -141,7 +149,7 @@ impl Reader {
             // A new leader returns nothing until its high watermark has caught up.
             let (records, next) = match self.topic.read(offset).await {
                 Ok(read) => read,
-                // Records that were trimmed from the log are a gap like any other.
+                // Treat offsets below the log start offset like a gap that compaction has left.
                 Err(error) => match self.topic.start_offset().await {
                     Ok(start) if start > offset => (Vec::new(), start),
                     Ok(_) | Err(_) => return Err(error),
@@ -156,7 +164,8 @@ impl Reader {
         )))
     }
 
-    /// Applies a small change of our own if no snapshot shares the state, and returns whether it did.
+    /// Applies the records to the state without copying it, if they are small, were written by this
+    /// cluster, and no snapshot shares the state. Returns whether they were applied.
     fn apply_in_place(&self, topic_id: TopicId, records: &[ConsumerRecord], next: i64) -> bool {
         let parts = records
             .iter()

@@ -23,10 +23,11 @@ use crate::{
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of one attempt. A leader that is silent for this long has been replaced.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The header of our records: `TOPIC_ID/WRITE_ID/OWNER`. With the topic id, mirrored records count
-/// as another registry's. Other registries ignore headers.
+/// The header that marks this cluster's records, with the value `TOPIC_ID/WRITE_ID/OWNER`. Because
+/// of the topic id, records that were mirrored from another cluster count as another registry's.
+/// Other registries ignore headers.
 const WRITER_HEADER: &str = "ottla.writer";
-/// The tenant of the records that name none.
+/// The tenant that is charged for records whose header names no owner.
 const UNKNOWN_OWNER: &str = "unknown";
 
 pub(super) struct Topic {
@@ -76,8 +77,8 @@ impl Topic {
         }
     }
 
-    /// Returns the end of the committed records, in the current epoch.
-    /// The leader confirms its leadership first (guarantee `monotonic-offsets`).
+    /// Returns the end offset of the committed records, with the current leader epoch. The leader
+    /// confirms its leadership before it answers (guarantee `monotonic-offsets`).
     pub(super) async fn end(&self) -> Result<Position> {
         self.offset(OffsetSpec::Latest).await
     }
@@ -108,7 +109,8 @@ impl Topic {
         Ok(self.admin()?.read_log(&self.partition, offset).await?)
     }
 
-    /// Appends records if the topic still has this id and ends at `offset`.
+    /// Appends records if the topic still has this id and ends at `offset`. Returns whether they
+    /// were appended.
     pub(super) async fn append(
         &self,
         id: TopicId,
@@ -151,7 +153,7 @@ pub(super) fn is_ours(record: &ConsumerRecord, id: TopicId) -> bool {
     writer(record).is_some_and(|writer| writer.starts_with(&id.to_string()))
 }
 
-/// Returns who is charged for a record.
+/// Returns the tenant whose quota a record counts against.
 pub(super) fn owner(record: &ConsumerRecord) -> Tenant {
     let owner = writer(record).and_then(|writer| writer.splitn(3, '/').nth(2));
     Tenant::named(owner.unwrap_or(UNKNOWN_OWNER))

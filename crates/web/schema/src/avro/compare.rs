@@ -1,4 +1,5 @@
-//! Whether one Avro schema reads the data of another ("Schema Resolution" in the specification).
+//! Checks whether one Avro schema can read the data of another ("Schema Resolution" in the
+//! specification).
 //!
 //! Logical types are ignored, as in Avro's Java library. Each pair of types is visited once, from a
 //! queue, so recursive and deeply chained schemas need no stack.
@@ -106,7 +107,8 @@ impl Check<'_> {
         }
     }
 
-    /// The branch that a reader selects: one of the same type if there is one, else the first match.
+    /// Returns the union branch that a reader selects for the writer's type: a branch of the same
+    /// type if there is one, and otherwise the first branch that can read it.
     fn branch(&mut self, branches: &[TypeId], writer: &Type) -> Option<TypeId> {
         let types = self.reader;
         self.budget
@@ -145,7 +147,8 @@ impl Check<'_> {
         }
     }
 
-    /// Long paths cost steps, which bounds the memory of the queue.
+    /// Joins a field path. Long paths count against the work budget, which bounds the memory of the
+    /// queue.
     fn path(&mut self, parent: &str, child: &str) -> Rc<str> {
         self.budget.spend((parent.len() + child.len()) / 32);
         join_path(parent, child).into()
@@ -159,7 +162,8 @@ impl Check<'_> {
     }
 }
 
-/// Whether the kinds and names match, regardless of the contents.
+/// Returns whether the reader's type can read the writer's type, judging only by kind and name, and
+/// not by fields or items.
 fn resolves(reader: &Type, writer: &Type) -> bool {
     match (&writer.kind, &reader.kind) {
         (Kind::Int, Kind::Long | Kind::Float | Kind::Double)

@@ -1,4 +1,5 @@
-//! Avro's `decimal` logical type as a JSON number, for precisions that fit 128 bits.
+//! Converts Avro's `decimal` logical type to and from a JSON number, for precisions that fit in 128
+//! bits.
 
 use super::types::{Kind, Type};
 

@@ -1,5 +1,6 @@
-//! Checks field defaults as Avro's Java library does: only the kind of each JSON value counts, so
-//! an enum's default need not be a symbol, nor a fixed's default have its size.
+//! Checks field defaults as Avro's Java library does: only the JSON type of each value counts. So
+//! the default of an enum need not be one of its symbols, and the default of a `fixed` need not
+//! have its size.
 
 use super::types::{Kind, TypeId, Types};
 use crate::error::{SchemaError, invalid};

@@ -9,7 +9,7 @@ use crate::input::{put_size, put_zigzag};
 use crate::json::{Json, Object};
 use crate::limits::{Budget, DEPTH_MAX, OUTPUT_BYTES_MAX};
 
-/// The bytes of a string or number that count as one step of the budget.
+/// Encoding this many bytes of a string or number counts as one step of the work budget.
 const BYTES_PER_STEP: usize = 32;
 
 pub(crate) fn encode(types: &Types, text: &str, out: &mut Vec<u8>) -> PayloadResult {
@@ -28,7 +28,8 @@ struct Encoder<'a> {
     types: &'a Types,
     out: &'a mut Vec<u8>,
     budget: Budget,
-    /// In a default, unions are never wrapped, decimals are bytes, and unknown fields are ignored.
+    /// Whether a field's default is being encoded. In a default, a union value is never wrapped in
+    /// `{"type": ...}`, decimals are given as bytes, and unknown fields are ignored.
     in_default: bool,
 }
 
@@ -153,8 +154,9 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Accepts `{"type": value}`, as in Avro's JSON encoding, or a bare value. A bare value takes the
-    /// first branch that fits, with floating-point branches last because they round.
+    /// Encodes a union. Accepts `{"type": value}`, as in Avro's JSON encoding, or a bare value. A
+    /// bare value takes the first branch that fits; floating-point branches are tried last, because
+    /// they round.
     fn union(&mut self, branches: &[TypeId], json: &Json, depth: usize) -> PayloadResult {
         self.spend(branches.len())?;
         let types = self.types;
@@ -185,7 +187,8 @@ impl Encoder<'_> {
             self.spend(1)?;
             self.out.truncate(start);
         }
-        // Report the branch that got furthest.
+        // No branch fits. Report the error with the longest field path, because that branch matched
+        // best.
         let best = errors
             .into_iter()
             .rev()

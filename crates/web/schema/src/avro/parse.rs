@@ -22,7 +22,8 @@ pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> Result<Types> {
         aliases: 0,
         forward: IndexMap::new(),
     };
-    // One schema may be referenced under several names, one for each type that it defines.
+    // Parse each distinct text once: one schema may be referenced under several names, one for each
+    // type that it defines.
     let mut texts = BTreeSet::new();
     for Reference { name, text } in references.iter().filter(|each| texts.insert(each.text)) {
         parser
@@ -43,7 +44,8 @@ struct Parser {
     table: Vec<Type>,
     names: BTreeMap<String, TypeId>,
     aliases: usize,
-    /// The types that were used before their definition, with the error to report if none follows.
+    /// The types that were used before their definition, each with the error to report if it is
+    /// never defined.
     forward: IndexMap<String, (TypeId, SchemaError)>,
 }
 
@@ -67,8 +69,8 @@ impl Parser {
         }
     }
 
-    /// As in Avro's Java library, a simple name falls back to the null namespace, and a type may be
-    /// defined after its first use.
+    /// Looks up a type by name. As in Avro's Java library, a simple name falls back to the null
+    /// namespace, and a type may be defined after its first use.
     fn resolve(&mut self, name: &str, namespace: &str) -> Result<TypeId> {
         let full_name = qualify(name, namespace);
         let known = primitive(name)
@@ -90,7 +92,8 @@ impl Parser {
         Ok(id)
     }
 
-    /// Names `element` in the errors that `parse` causes now or later.
+    /// Calls `parse`, and prefixes its errors with `element`. That includes the errors for forward
+    /// references, which are reported later.
     fn within<T>(
         &mut self,
         element: &str,
@@ -184,7 +187,8 @@ impl Parser {
         Ok(id)
     }
 
-    /// Whether two definitions agree in all but docs and aliases. Java then accepts both.
+    /// Returns whether two definitions of one name are equal apart from docs and aliases. Avro's
+    /// Java library accepts such a duplicate.
     fn equal(&self, left: &Type, right: &Type) -> bool {
         let same = |&left: &TypeId, &right: &TypeId| {
             let types = (&self.table[left], &self.table[right]);
@@ -333,7 +337,7 @@ fn qualify(name: &str, namespace: &str) -> String {
         .to_owned()
 }
 
-/// Accepts letters of any script, as Avro's Java library does.
+/// Checks that a name is valid. Accepts letters of any script, as Avro's Java library does.
 fn check_name(name: &str) -> Result<()> {
     at_most(name.len(), NAME_BYTES_MAX, "bytes in a name")?;
     if name.starts_with(|first: char| first.is_alphabetic() || first == '_')

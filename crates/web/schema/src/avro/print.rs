@@ -10,9 +10,9 @@ use crate::limits::{AVRO_DEPTH_MAX, at_most};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Style {
     Canonical,
-    /// With properties and aliases sorted.
+    /// The canonical text with properties and aliases sorted.
     Normalized,
-    /// With each referenced type defined at its first use.
+    /// The canonical text with each referenced type defined inline at its first use.
     Resolved,
 }
 
@@ -23,7 +23,8 @@ pub(crate) fn print(types: &Types, style: Style) -> Result<String, SchemaError> 
         defined: BTreeSet::new(),
     };
     let text = printer.schema(types.root, "", 0)?.to_string();
-    // A type is defined at its first use, which may be deeper than where the source defines it.
+    // Check the depth again: the printer defines a type at its first use, which may be nested
+    // deeper than its definition in the source.
     check_depth(text.as_bytes(), AVRO_DEPTH_MAX).map_err(invalid)?;
     Ok(text)
 }
@@ -87,7 +88,8 @@ impl Printer<'_> {
         Ok(object.into())
     }
 
-    /// A name in the null namespace needs a leading dot only if `namespace` has a type of that name.
+    /// Prints a reference to a named type. A name in the null namespace needs a leading dot only if
+    /// `namespace` has a type of the same name.
     fn reference(&self, name: &str, namespace: &str) -> Json {
         let shadowed = || {
             self.types
@@ -140,7 +142,8 @@ impl Printer<'_> {
     }
 }
 
-/// The shortest spelling of the full name `name` inside `enclosing`.
+/// Returns the shortest name that refers to the full name `name` from inside the namespace
+/// `enclosing`.
 fn relative(name: &str, enclosing: &str) -> String {
     match split_name(name) {
         (namespace, simple) if namespace == enclosing && primitive(simple).is_none() => {

@@ -8,10 +8,12 @@ use crate::error::{PayloadResult, mismatch, too_deep};
 use crate::input::{Input, check_utf8};
 use crate::limits::{Budget, DEPTH_MAX, OUTPUT_BYTES_MAX};
 
-/// Nulls and records occupy no bytes, so the payload's size alone does not bound the work.
+/// Limits the number of values that are read per payload byte. Nulls and records occupy no bytes,
+/// so the payload's size alone does not bound the work.
 const VALUES_PER_BYTE: usize = 16;
 const VALUES_BASE: usize = 256;
-/// Reading cannot be interrupted, and this many values take a fraction of a second.
+/// The most values in one payload. Reading cannot be interrupted, and this many values take a
+/// fraction of a second.
 const VALUES_MAX: usize = 1 << 26;
 
 pub(crate) fn validate(types: &Types, payload: &[u8]) -> PayloadResult {
@@ -22,7 +24,8 @@ pub(crate) fn decode(types: &Types, payload: &[u8]) -> PayloadResult<String> {
     String::from_utf8(Reader::<true>::read(types, payload)?).map_err(mismatch)
 }
 
-/// Without `PRINT`, all output is compiled out.
+/// Reads an Avro payload, and prints it as JSON if `PRINT` is set. Otherwise it only validates, and
+/// the printing code is compiled out.
 struct Reader<'a, const PRINT: bool> {
     types: &'a Types,
     input: Input<'a>,
@@ -46,7 +49,7 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
         }
     }
 
-    /// Inlined so that scalar and nullable fields cost no call.
+    /// Reads one value. The function is inlined, so that scalar and nullable fields cost no call.
     #[inline(always)]
     fn value(&mut self, id: TypeId, depth: usize) -> PayloadResult {
         let mut schema = &self.types[id];
@@ -164,7 +167,8 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
         Ok(bytes)
     }
 
-    /// Prints each byte as the code point of the same value, as in Avro's JSON encoding.
+    /// Reads `size` bytes. A decimal is printed as a number; other bytes are printed as code points
+    /// of the same value, as in Avro's JSON encoding.
     fn bytes(&mut self, schema: &Type, size: usize) -> PayloadResult {
         let bytes = self.input.take(size)?;
         if PRINT {

@@ -9,7 +9,7 @@ use crate::json::Object;
 
 pub(super) type TypeId = usize;
 
-/// The first entries of every table.
+/// The primitive types, which are the first entries of every type table.
 pub(super) static PRIMITIVES: [Kind; 8] = [
     Kind::Null,
     Kind::Boolean,
@@ -25,7 +25,8 @@ pub(super) static PRIMITIVES: [Kind; 8] = [
 pub(crate) struct Types {
     pub(super) table: Vec<Type>,
     pub(super) names: BTreeMap<String, TypeId>,
-    /// Types before this one are primitives or come from references.
+    /// The first type that the schema itself defines. Earlier types are primitives or come from
+    /// references.
     pub(super) first_own: TypeId,
     pub(crate) root: TypeId,
 }
@@ -35,7 +36,7 @@ pub(crate) struct Type {
     pub(super) kind: Kind,
     /// The full name of a record, enum or fixed type.
     pub(super) name: Option<String>,
-    /// Full names.
+    /// The type's aliases, as full names.
     pub(super) aliases: Vec<String>,
     /// All other attributes, such as `doc`, `default` and `logicalType`.
     pub(super) attributes: Object,
@@ -69,7 +70,8 @@ pub(super) struct Field {
 }
 
 impl Types {
-    /// The memory that the size of the text does not bound: full names repeat their namespace.
+    /// Returns the memory of the table and its names. The size of the schema text does not bound
+    /// it, because every full name repeats its namespace.
     pub(crate) fn table_bytes(&self) -> usize {
         let all = self.table.iter();
         let names = all.flat_map(|each| each.name.iter().chain(&each.aliases));
@@ -95,7 +97,8 @@ impl Type {
         }
     }
 
-    /// The full name or the type keyword. It is unique among the branches of a union.
+    /// Returns the type's full name, or its keyword if it has no name. The label is unique among
+    /// the branches of a union.
     pub(crate) fn label(&self) -> &str {
         self.name.as_deref().unwrap_or(self.kind.keyword())
     }

@@ -1,4 +1,5 @@
-//! The JSON Schema keywords that have no subschemas, and whether a writer's imply a reader's.
+//! Assertions: the JSON Schema keywords that have no subschemas, such as `maximum`. Checks whether
+//! a writer's assertions imply a reader's.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +42,7 @@ pub(super) type Verdict = Result<(), Incompatibility>;
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Assertions {
     excluded_types: TypeSet,
-    /// The JSON texts of `enum` or `const`.
+    /// The values that `enum` or `const` allows, as JSON texts.
     values: Option<BTreeSet<String>>,
     bounds: Vec<Bound>,
     multiple_of: Option<Number>,
@@ -49,15 +50,15 @@ pub(super) struct Assertions {
     unique_items: bool,
     /// Required properties, and whether each has a default.
     required: BTreeMap<String, bool>,
-    /// For each property, the properties that it requires.
+    /// For each property, the other properties that are required when it is present.
     dependencies: BTreeMap<String, BTreeSet<String>>,
-    /// The cost of a comparison, in steps.
+    /// The steps of the work budget that comparing these assertions costs.
     pub(super) cost: usize,
 }
 
 #[derive(Debug, PartialEq)]
 struct Bound {
-    /// The inclusive form of the keyword.
+    /// The name of the keyword's inclusive form, such as `minimum` for `exclusiveMinimum`.
     keyword: &'static str,
     types: TypeSet,
     limit: Number,
@@ -204,7 +205,8 @@ impl Bound {
         let (keyword, exclusive) = match key {
             "exclusiveMinimum" => ("minimum", true),
             "exclusiveMaximum" => ("maximum", true),
-            // In draft 4 the exclusive keywords are flags.
+            // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are booleans that modify the
+            // bound.
             "minimum" => (key, schema["exclusiveMinimum"] == true),
             "maximum" => (key, schema["exclusiveMaximum"] == true),
             "minLength" | "minItems" | "minProperties" if limit.as_u64() == Some(0) => return None,
@@ -233,7 +235,7 @@ impl Bound {
     }
 }
 
-/// The steps that comparing or copying `text` costs.
+/// Returns the steps of the work budget that comparing or copying `text` costs.
 pub(super) fn text_cost(text: &str) -> usize {
     1 + text.len() / 64
 }
@@ -242,7 +244,7 @@ fn is_multiple(value: &Number, divisor: &Number) -> bool {
     if let (Some(value), Some(divisor)) = (value.as_u64(), divisor.as_u64()) {
         return value.checked_rem(divisor) == Some(0);
     }
-    // Decimal fractions such as 0.01 are inexact in binary.
+    // Allow for rounding, because decimal fractions such as 0.01 are inexact in binary.
     let ratio = value
         .as_f64()
         .zip(divisor.as_f64())

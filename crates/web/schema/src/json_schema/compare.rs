@@ -1,7 +1,9 @@
-//! Whether one JSON Schema accepts every document that another accepts.
+//! Checks whether one JSON Schema (the reader) accepts every document that another (the writer)
+//! accepts.
 //!
-//! The check is structural: what it cannot show is reported as incompatible. Two exceptions follow
-//! Confluent's rules: `oneOf` counts as `anyOf`, and a property with a default may become required.
+//! The check is structural: if it cannot prove compatibility, it reports an incompatibility. Two
+//! exceptions follow Confluent's rules: `oneOf` counts as `anyOf`, and a property with a default
+//! may become required.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +18,14 @@ use crate::compatibility::{Incompatibility, Policy};
 use crate::limits::Budget;
 
 const RECURSION_MAX: usize = 256;
-/// A pair costs more than other steps, because its result is stored.
+/// The steps of the work budget that comparing a pair of subschemas costs. It costs more than other
+/// steps, because its result is stored.
 const STEPS_PER_PAIR: usize = 8;
-/// Few of a pattern's states are active at a time, so matching is cheap against its worst case.
+/// This many worst-case steps of matching a pattern count as one step of the work budget, because
+/// few of a pattern's states are really active at a time.
 const MATCH_STEPS_PER_STEP: usize = 256;
 
-/// Returns the first incompatibility.
+/// Compares two schemas, and fails with the first incompatibility.
 pub(super) fn compare(reader: &Graph, writer: &Graph, policy: Policy) -> Verdict {
     let mut check = Check {
         reader,
@@ -46,7 +50,8 @@ struct Check<'a> {
     writer: &'a Graph,
     reversed: bool,
     policy: Policy,
-    /// Pairs that are compatible provided that the pairs in progress are. This ends recursion.
+    /// The pairs that are assumed to be compatible, provided that the comparisons in progress
+    /// succeed. This ends the recursion for recursive schemas.
     assumed: IndexSet<Pair>,
     refuted: BTreeMap<Pair, Incompatibility>,
     patterns: BTreeMap<&'a str, Option<Regex>>,
@@ -113,7 +118,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Succeeds if one of the pairs is compatible. Otherwise reports the pair that got furthest.
+    /// Succeeds if one of the pairs is compatible. Otherwise reports the incompatibility of the
+    /// pair that matched furthest.
     fn any(&mut self, pairs: &[(Id, Id)], types: TypeSet) -> Verdict {
         let mut failures = Vec::new();
         for &(reader, writer) in pairs {
@@ -271,7 +277,8 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    /// Checks a keyword that the writer must also have.
+    /// Checks one of the reader's keywords, such as `not` or `if`, that is compatible only if the
+    /// writer has the same keyword.
     fn other_keyword(&mut self, read: &Applied, writer: &Plain, types: TypeSet) -> Verdict {
         let name = match read.keyword {
             Keyword::Not => "not",
@@ -285,7 +292,8 @@ impl<'a> Check<'a> {
         };
         let types = if read.in_place { types } else { ANY_TYPE };
         let compatible = writer.get(read.keyword, &read.key).is_some_and(|written| {
-            // `not` may only narrow, `if` must stay equivalent, and the others may only widen.
+            // Compared with the writer's subschema, the reader's `not` may only be narrower, its
+            // `if` must be equivalent, and the subschema of any other keyword may only be wider.
             (read.keyword == Keyword::Not || self.pair(read.schema, written, types).is_ok())
                 && (!matches!(read.keyword, Keyword::Not | Keyword::If)
                     || self.in_reverse(read.schema, written, types))
@@ -299,12 +307,16 @@ impl<'a> Check<'a> {
 
     /// Whether the writer's node accepts everything that the reader's node accepts.
     fn in_reverse(&mut self, read: Id, written: Id, types: TypeSet) -> bool {
-        let roles = (self.reader, self.writer, self.reversed);
-        (self.reader, self.writer, self.reversed) = (self.writer, self.reader, !self.reversed);
-        let verdict = self.pair(written, read, types);
-        (self.reader, self.writer, self.reversed) = roles;
-        verdict.is_ok()
-    }
+        self.swap_roles();
+let verdict = self.pair(written, read, types);
+self.swap_roles();
+verdict.is_ok()
+}
+
+fn swap_roles(&mut self) {
+std::mem::swap(&mut self.reader, &mut self.writer);
+self.reversed = !self.reversed;
+}
 
     fn rejects_everything(&self, read: Id) -> bool {
         matches!(&self.reader[read], Node::Plain(plain) if plain.assertions.types() == 0)

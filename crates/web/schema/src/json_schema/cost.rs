@@ -10,10 +10,11 @@ use crate::limits::Budget;
 
 const STEPS_BASE: usize = 8192;
 const STEPS_PER_BYTE: usize = 32;
-/// Collecting errors also takes memory, so its budget has a ceiling.
+/// The most steps that finding the offending field may take, whatever the payload's size, because
+/// collecting errors also takes memory.
 const EXPLAIN_STEPS_MAX: usize = 200_000;
 
-/// Bounds the memory of the estimate itself.
+/// The most pending visits, which bounds the memory of the estimate itself.
 const PENDING_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,12 +33,14 @@ struct Visit<'a> {
     in_branch: bool,
 }
 
-/// Whether even [`Mode::Decide`] needs an estimate.
+/// Returns whether the schema can be expensive even in [`Mode::Decide`], so that every payload
+/// needs an estimate first.
 pub(super) fn needs_estimate(graph: &Graph) -> bool {
     graph.nodes.iter().any(|node| repeats(graph, node))
 }
 
-/// Whether the work is proportional to the payload's size, assuming that every branch is tried.
+/// Returns whether validating the payload takes work in proportion to its size, assuming that every
+/// branch of the schema is tried.
 pub(super) fn is_affordable(graph: &Graph, payload: &[u8], mode: Mode, meter: &Meter<'_>) -> bool {
     let ceiling = if mode == Mode::Explain {
         EXPLAIN_STEPS_MAX
@@ -106,7 +109,8 @@ fn subschemas<'a>(plain: &Plain, value: &'a Value, visit: &mut dyn FnMut(Id, &'a
     }
 }
 
-/// Whether `node` needs its subschemas' annotations as well as their verdicts.
+/// Returns whether the validator evaluates the subschemas of `node` repeatedly, because it needs
+/// their annotations as well as their results.
 fn repeats(graph: &Graph, node: &Node) -> bool {
     let uses = |plain: &Plain, keywords: &[Keyword]| {
         plain
@@ -143,7 +147,7 @@ fn children(value: &Value) -> impl Iterator<Item = &Value> {
     members.chain(value.as_array().into_iter().flatten())
 }
 
-/// The steps that copying `value` costs.
+/// Returns the steps of the work budget that copying `value` costs.
 fn size(value: &Value) -> usize {
     let keys = value
         .as_object()

@@ -26,7 +26,8 @@ pub(super) fn parse(text: &str) -> Result<Value, SchemaError> {
         Value::Object(_) | Value::Bool(_) => {}
         _ => return Err(invalid("a JSON Schema must be an object or a boolean")),
     }
-    // Both passes over the schema must derive the same base URI from a relative `$id`.
+    // Make a relative `$id` absolute, so that building the graph and compiling the validator derive
+    // the same base URI from it.
     let id_keyword = Draft::Draft7.detect(&document).id_keyword();
     if let Some(Value::String(id)) = document.get_mut(id_keyword)
         && id.contains('/')
@@ -40,13 +41,15 @@ pub(super) fn parse(text: &str) -> Result<Value, SchemaError> {
 
 pub(super) struct References {
     documents: Vec<Document>,
-    /// One document may be retrieved under several URIs, so the limits apply again.
+    /// How many documents the library has retrieved. One document may be retrieved under several
+    /// URIs, so the limits on references are applied again to the retrievals.
     retrieved: AtomicUsize,
     retrieved_bytes: AtomicUsize,
 }
 
 struct Document {
-    /// `/` and the reference's name without leading dot segments: the end of any URI it resolves to.
+    /// The suffix of every URI that resolves to this document: `/` followed by the reference's name
+    /// without leading dot segments.
     suffix: String,
     bytes: usize,
     contents: Value,

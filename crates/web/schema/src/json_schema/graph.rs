@@ -16,15 +16,16 @@ pub(super) struct Graph {
     pub(super) nodes: Vec<Node>,
     /// The schema `true`, which stands for an absent subschema.
     pub(super) anything: Id,
-    /// The states of all `patternProperties`, which bound the steps of matching a byte of a name.
+    /// The total number of automaton states of all `patternProperties`. It bounds the work of
+    /// matching one byte of a property name.
     pub(super) name_states: usize,
 }
 
 #[derive(Debug)]
 pub(super) enum Node {
-    /// `allOf`, `$ref`, or a combination of these with other keywords.
+    /// An intersection of schemas: `allOf`, `$ref`, or a combination of these with other keywords.
     All(Vec<Id>),
-    /// `anyOf` or `oneOf`.
+    /// A union of schemas: `anyOf` or `oneOf`.
     Any(Vec<Id>),
     Plain(Box<Plain>),
 }
@@ -33,7 +34,8 @@ pub(super) enum Node {
 pub(super) struct Plain {
     pub(super) assertions: Assertions,
     pub(super) properties: BTreeMap<String, Id>,
-    /// All other subschemas. Arrays use the keywords of draft 2020-12.
+    /// The subschemas of all keywords other than `properties`. Array keywords are converted to
+    /// those of draft 2020-12.
     pub(super) applied: Vec<Applied>,
 }
 
@@ -51,7 +53,8 @@ impl Graph {
     pub(super) const ROOT: Id = 0;
 
     pub(super) fn new(source: &SchemaGraph<'_>, name_states: usize) -> Self {
-        // Source nodes keep their indexes, and the parts that they are split into follow them.
+        // Each node of `source` keeps its index. The additional nodes that it is split into are
+        // appended.
         let nodes = source.nodes().map(|_| Node::All(Vec::new())).collect();
         let mut graph = Self {
             nodes,
@@ -157,7 +160,8 @@ impl Plain {
         plain
     }
 
-    /// Edges carry no keys, but are in the order of the members of the objects in `sources`.
+    /// Fills in the `key` of each subschema of `keyword`. The library's graph has no keys on its
+    /// edges, but lists them in the order of the members of the keywords `sources`.
     fn name_keys(&mut self, keyword: Keyword, sources: &[&str], contents: &Value) {
         let members = sources
             .iter()

@@ -9,18 +9,21 @@ use crate::error::{SchemaError, invalid};
 use crate::footprint::value_bytes;
 use crate::limits::{DEPTH_MAX, ELEMENTS_MAX, NAME_BYTES_MAX, at_most};
 
-/// The total length of all JSON Pointers into a document, per byte of the document.
+/// Limits the total length of the JSON Pointers to all values in a document, per byte of the
+/// document.
 const POINTER_BYTES_PER_BYTE: usize = 32;
 /// The longest chain of `$ref`, `allOf` and similar keywords that apply to one value.
 const CHAIN_MAX: usize = 16;
-/// The most subschemas that these keywords apply to one value.
+/// The most subschemas that `$ref`, `allOf` and similar keywords may apply to one value.
 const EXPANSION_MAX: usize = 2048;
 const PATTERNS_MAX: usize = 256;
 const PATTERN_BYTES_MAX: usize = 2048;
-/// The memory of a compiled schema without its patterns, and of a subschema without its keywords.
+/// The most memory that a compiled schema may use, not counting its patterns. `SUBSCHEMA_BYTES` is
+/// the estimate for one subschema without its keywords.
 const COMPILED_BYTES_MAX: usize = 128 << 20;
 const SUBSCHEMA_BYTES: usize = 1536;
-/// Keywords whose subschemas are compiled in every draft. The value of any other may be copied.
+/// The keywords whose subschemas the library compiles in every draft. The library may keep a copy
+/// of the value of any other keyword.
 const APPLICATORS: [&str; 7] = [
     "additionalProperties",
     "allOf",
@@ -30,9 +33,10 @@ const APPLICATORS: [&str; 7] = [
     "patternProperties",
     "properties",
 ];
-/// The library compiles this many references recursively, and queues further ones.
+/// The library compiles this many nested references recursively, and queues any deeper references.
 const NESTED_REFERENCES: usize = 8;
-/// The nested subschemas that fit a 2 MiB stack in a debug build, to compile and to validate.
+/// The deepest nesting of subschemas that fits into a 2 MiB stack in a debug build: `NESTING_MAX`
+/// for compiling, and `VALIDATION_DEPTH_MAX` for validating.
 const NESTING_MAX: usize = 96;
 const VALIDATION_DEPTH_MAX: usize = 256;
 
@@ -43,7 +47,8 @@ pub(super) struct Allowance {
     pub(super) payload_depth: usize,
 }
 
-/// Limits the locations and identifiers that compilation stores for a document of `bytes` bytes.
+/// Fails if compiling a document of `bytes` bytes would store too many or too long JSON Pointers
+/// and identifiers.
 pub(super) fn check_document(document: &Value, bytes: usize) -> Result<(), SchemaError> {
     let mut pending = vec![(document, 0)];
     let mut total = 0;
@@ -78,7 +83,7 @@ pub(super) fn check_document(document: &Value, bytes: usize) -> Result<(), Schem
     )
 }
 
-/// Checks a schema with its references resolved.
+/// Checks a schema, with its references resolved, against the limits.
 pub(super) fn check_graph(graph: &SchemaGraph<'_>) -> Result<Allowance, SchemaError> {
     let mut known = vec![None; graph.nodes().count()];
     at_most(known.len(), ELEMENTS_MAX, "subschemas")?;
@@ -134,7 +139,8 @@ fn compiled_bytes(graph: &SchemaGraph<'_>, id: NodeId, expansion: Expansion) -> 
 struct Expansion {
     count: usize,
     longest_chain: usize,
-    /// What an `unevaluated` keyword keeps of these subschemas and their property names.
+    /// The memory that `unevaluatedProperties` or `unevaluatedItems` would need to remember these
+    /// subschemas and their property names.
     summary_bytes: usize,
 }
 
@@ -205,7 +211,8 @@ fn nesting(graph: &SchemaGraph<'_>) -> usize {
         }
         known[id.index()]
     }
-    // Each round allows one more reference, whose target has the height of the round before.
+    // Compute the heights in rounds. Each round follows one more reference, and takes the height of
+    // the reference's target from the previous round.
     let mut heights = vec![0; graph.nodes().count()];
     for _ in 0..=NESTED_REFERENCES {
         let mut known = vec![0; heights.len()];

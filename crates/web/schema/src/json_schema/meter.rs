@@ -1,7 +1,8 @@
 //! Lets the caller interrupt the validation of a document.
 //!
-//! The library has no such hook, but it reads documents through traits. [`Metered`] implements them,
-//! counts the work, and unwinds out of the library when the caller says so.
+//! The jsonschema library has no hook for that, but it reads documents through traits. [`Metered`]
+//! implements those traits, counts the work, and unwinds out of the library when the caller asks to
+//! stop.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -19,26 +20,30 @@ use serde_json::{Number, Value};
 
 use crate::error::{PayloadResult, mismatch};
 
-/// The most bytes times states of a match that cannot be interrupted.
+/// The limit on input bytes times automaton states for a pattern match that cannot be interrupted.
 pub(super) const MATCH_STEPS_MAX: usize = 1 << 26;
 
-/// The work between two checks, in bytes scanned: a few milliseconds.
+/// How much work is done between two calls of `proceed`, in bytes scanned. It takes a few
+/// milliseconds.
 const WORK_PER_CHECK: usize = 4 << 20;
-/// What an access counts at least, for the schema's work that does not read the document.
+/// The least work that one access to the document counts as. It accounts for the validator's work
+/// between accesses.
 const ACCESS_WORK_MIN: usize = 16 << 10;
-/// The work of moving one state of a pattern over one byte.
+/// The work that one automaton state of a pattern costs for one byte of input.
 const WORK_PER_MATCH_STEP: usize = 16;
 
 pub(super) struct Meter<'a> {
     proceed: &'a dyn Fn() -> bool,
     left: Cell<usize>,
-    /// No access scans more than the whole document.
+    /// The work that one access to the document counts as. It is based on the document's size,
+    /// because no access scans more than the whole document.
     access_work: usize,
-    /// The states of all patterns that apply to property names.
+    /// The total number of automaton states of all patterns that apply to property names.
     name_states: usize,
 }
 
-/// The payload of the unwinding. It bypasses the panic hook.
+/// The panic payload with which an interrupted validation unwinds. It is raised with
+/// `resume_unwind`, which bypasses the panic hook.
 struct Stop(&'static str);
 
 impl Meter<'_> {
@@ -96,10 +101,11 @@ impl Meter<'_> {
     }
 }
 
-/// The representation whose nodes are [`Metered`].
+/// The JSON representation that is given to the library, so that it reads documents through
+/// [`Metered`].
 pub(super) struct MeteredText;
 
-/// A part of a document, or an iterator over parts.
+/// A part of a document, or an iterator over parts, that counts each access on the meter.
 #[derive(Clone, Copy)]
 pub(super) struct Metered<'a, T = JsonTextNode<'a>> {
     pub(super) inner: T,
@@ -133,7 +139,8 @@ impl Json for MeteredText {
         JsonText::prepare_key(key)
     }
 
-    /// Validation gets names from `try_for_each_name_node` instead, which has a meter.
+    /// This method needs no real meter, because validation gets property names from
+    /// `try_for_each_name_node` instead.
     fn with_string_node<T>(
         buffer: &mut NameBuffer,
         string: &str,
@@ -220,7 +227,8 @@ impl<'a> Iterator for Metered<'a, JsonTextMembers<'a>> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let (name, node) = self.inner.next()?;
-        // The library matches a name against `patternProperties` in one go.
+        // The library cannot be interrupted while it matches a name against `patternProperties`, so
+        // refuse names that would take too long.
         if name.len() * self.meter.name_states > MATCH_STEPS_MAX {
             resume_unwind(Box::new(Stop(
                 "a property name is too long to match against the schema's patterns",
@@ -244,7 +252,7 @@ impl<'a> Array<'a, MeteredText> for Metered<'a, JsonTextArray<'a>> {
     }
 
     fn is_unique(&self) -> bool {
-        // This builds and hashes the items, which is much slower than a scan.
+        // The uniqueness check builds and hashes all items, which is much slower than a scan.
         self.meter.spend(64 * self.meter.access_work);
         self.inner.is_unique()
     }

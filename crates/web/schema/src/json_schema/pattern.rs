@@ -1,4 +1,5 @@
-//! The `pattern` keyword. Unlike the library's, it has a known size, and a match can be interrupted.
+//! An implementation of the `pattern` keyword. Unlike the library's implementation, it has a known
+//! memory size, and a match can be interrupted.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, TryLockError};
@@ -16,12 +17,14 @@ use super::meter::{MATCH_STEPS_MAX, Meter, Metered, MeteredText};
 use crate::error::{SchemaError, invalid};
 use crate::limits::at_most;
 
-/// The compiled size of one pattern, and of all patterns of a schema.
+/// The maximum compiled size of one pattern. `REGEX_BYTES_TOTAL` limits all patterns of a schema
+/// together.
 pub(super) const REGEX_BYTES_MAX: usize = 2 << 20;
 const REGEX_BYTES_TOTAL: usize = 8 << 20;
 /// The lazy DFA of a pattern may grow to this size, plus that of its NFA.
 pub(super) const CACHE_BYTES: usize = 32 << 10;
-/// Case folding is slow, so each class that needs it counts this much towards the total.
+/// Case folding is slow to compile, so each character class that needs it counts this much towards
+/// `REGEX_BYTES_TOTAL`.
 const FOLDED_CLASS_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
@@ -30,7 +33,7 @@ pub(super) struct Patterns {
     compiled_bytes: usize,
     /// An upper bound of the memory of all patterns and their caches.
     pub(super) heap_bytes: usize,
-    /// The states of all `patternProperties`.
+    /// The total number of automaton states of all `patternProperties`.
     pub(super) name_states: usize,
     pub(super) needs_backtracking: bool,
 }
@@ -41,7 +44,8 @@ pub(super) struct Pattern(Arc<(String, Matcher)>);
 enum Matcher {
     Counted(RepeatedClass),
     Automaton(Box<(DFA, Mutex<Cache>)>),
-    /// The schema validates no payload, so this is never used.
+    /// A pattern that needs backtracking. It is never matched, because a schema with such a pattern
+    /// rejects all payloads.
     Backtracking,
 }
 
@@ -94,7 +98,7 @@ impl Patterns {
         let (_, bytes) = matcher.size();
         self.charge(bytes)?;
         self.heap_bytes += match matcher {
-            // The vectors of the cache grow by doubling.
+            // Count the cache twice, because its vectors grow by doubling.
             Matcher::Automaton(_) => 2 * bytes + 2 * (bytes + CACHE_BYTES),
             Matcher::Counted(_) | Matcher::Backtracking => bytes,
         };
@@ -131,14 +135,16 @@ impl Matcher {
         Some(Matcher::Automaton(Box::new((dfa, cache))))
     }
 
-    /// The states that a byte can move, and the compiled size in bytes.
+    /// Returns the number of automaton states, which bounds the work per input byte, and the
+    /// compiled size in bytes.
     fn size(&self) -> (usize, usize) {
         match self {
             Matcher::Automaton(automaton) => {
                 let nfa = automaton.0.get_nfa();
                 (nfa.states().len(), nfa.memory_usage())
             }
-            // A counted class has a bit for each character of the basic plane, at most.
+            // A repeated character class stores at most one bit for each character of Unicode's
+            // basic plane.
             Matcher::Counted(_) | Matcher::Backtracking => (1, 16 << 10),
         }
     }
@@ -151,7 +157,7 @@ impl Matcher {
         };
         let found = match cache.try_lock() {
             Ok(mut cache) => search(dfa, &mut cache, text, meter),
-            // An interruption leaves the cache intact.
+            // An interrupted validation poisons the lock, but leaves the cache intact.
             Err(TryLockError::Poisoned(cache)) => search(dfa, &mut cache.into_inner(), text, meter),
             Err(TryLockError::WouldBlock) => search(dfa, &mut dfa.create_cache(), text, meter),
         };

@@ -1,5 +1,6 @@
-//! Whether one Protobuf file reads the data of another ("Updating a Message Type" in the language
-//! guide). Messages are matched by name and fields by number. Imported messages count if used.
+//! Checks whether one Protobuf file can read the data of another ("Updating a Message Type" in the
+//! language guide). Messages are matched by name, and fields by number. An imported message is
+//! compared only if a field uses it.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -44,7 +45,8 @@ struct Check {
 
 impl Check {
     fn message(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
-        // Names are not in payloads, so a oneof also lives on in any oneof that has one of its fields.
+        // Payloads do not contain oneof names. So a writer's oneof still exists if the reader has a
+        // oneof of that name, or has one of its fields in any oneof.
         let names = reader.oneofs().map(|oneof| oneof.name().to_owned());
         let members = reader.fields().filter(|read| oneof_of(read).is_some());
         let renamed = members.filter_map(|read| oneof_of(&writer.get_field(read.number())?));
@@ -92,7 +94,8 @@ impl Check {
         }
     }
 
-    /// The reader keeps one field of a oneof, so the writer must not be able to set two of them.
+    /// Checks one of the reader's oneofs. The reader keeps only one field of a oneof, so the writer
+    /// must not be able to set two of its fields.
     fn oneof(&mut self, reader: &OneofDescriptor, writer: &MessageDescriptor) {
         let mut written = reader
             .fields()
@@ -169,14 +172,14 @@ impl Check {
     }
 }
 
-/// The field's oneof, unless that only represents proto3's `optional`.
+/// Returns the field's oneof, unless it is the synthetic oneof of a proto3 `optional` field.
 fn oneof_of(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field
         .containing_oneof()
         .filter(|oneof| !oneof.is_synthetic())
 }
 
-/// A representative of the scalar types that share an encoding with `kind`.
+/// Returns one fixed type for all scalar types that have the same wire encoding as `kind`.
 fn family(kind: &Kind) -> Kind {
     match kind {
         Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => Kind::Int64,

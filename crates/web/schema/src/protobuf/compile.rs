@@ -29,7 +29,8 @@ const META_OPTION: &str = "confluent.field_meta";
 const META_NUMBER: u32 = 1088;
 const UNINTERPRETED_OPTION: u32 = 999;
 
-/// The options messages without extensions. Their file has no options, so it does not need them.
+/// The standard options messages of `descriptor.proto`, without extensions. That file has no
+/// options itself, so it can be compiled without this pool.
 static STANDARD: LazyLock<DescriptorPool> = LazyLock::new(|| {
     let mut compiler = Compiler::default();
     compiler
@@ -43,11 +44,11 @@ pub(super) struct Compiled {
     /// The file as protoc describes it.
     pub(super) declared: File,
     pub(super) syntax: Syntax,
-    /// The file and its imports as they apply to payloads; see [`lower`].
+    /// The file and its imports, rewritten by [`lower`] for reading and writing payloads.
     pub(super) lowered: FileDescriptor,
     /// The custom options whose names need a leading dot somewhere in the file.
     pub(super) shadowed: BTreeSet<String>,
-    /// The string fields that may hold any bytes.
+    /// The full names of the string fields whose values need not be valid UTF-8.
     pub(super) unverified: BTreeSet<String>,
 }
 
@@ -94,7 +95,8 @@ fn options_message(pool: &DescriptorPool, element: &str) -> MessageDescriptor {
 }
 
 fn read(text: &str) -> Result<File> {
-    // Every `.proto` statement contains a character outside the base64 alphabet.
+    // Text that is valid base64 must be a descriptor, because every `.proto` statement contains a
+    // character outside the base64 alphabet.
     match BASE64_STANDARD.decode(text.trim()) {
         Ok(encoded) => File::decode(encoded.as_slice())
             .map_err(|_| invalid("the text is neither a .proto file nor a base64 descriptor")),
@@ -109,9 +111,10 @@ struct Compiler<'a> {
     symbols: Symbols,
     guard: Guard,
     option_values: usize,
-    /// By [`FileId`].
+    /// The name of each compiled file, indexed by [`FileId`].
     names: Vec<String>,
-    /// What importing a file makes visible: itself and, transitively, its public imports.
+    /// For each file, the files that importing it makes visible: the file itself and, transitively,
+    /// its public imports.
     exports: BTreeMap<String, BTreeSet<FileId>>,
     /// The files whose imports are being compiled.
     stack: Vec<String>,
@@ -129,7 +132,8 @@ impl Compiler<'_> {
         self.stack.push(name.to_owned());
         at_most(self.stack.len(), DEPTH_MAX, "levels of imports")?;
         let mut for_types = self.import_all(&file.imports)?;
-        // Generated code omits option imports, and then its serializer cannot register them.
+        // Ignore option imports that are not available. Generated code omits them, so a serializer
+        // cannot register them as references.
         let mut available = file.option_imports.clone();
         available.retain(|name| self.reference(name).is_some() || imports::exists(name));
         let mut for_options = self.import_all(&available)?;
@@ -166,7 +170,8 @@ impl Compiler<'_> {
             .map_err(invalid)
     }
 
-    /// Lowering depends on these options, and custom options depend on the lowered file.
+    /// Encodes only the standard options, before the file is lowered. Lowering depends on them,
+    /// whereas encoding custom options needs the lowered file.
     fn encode_standard_options(&mut self, file: &mut File) -> Result {
         let mut count = self.option_values;
         file.walk(&mut |scope, element| {
@@ -219,7 +224,8 @@ impl Compiler<'_> {
                 };
                 options.encoded = encoder.encode(&options_message(&self.pool, element), &source)?;
             }
-            // Only the root file is printed.
+            // Only the root file's options are checked here, because imported files are never
+            // printed.
             if self.stack.is_empty() {
                 bytes += options.encoded.len();
                 ensure(
@@ -236,7 +242,8 @@ impl Compiler<'_> {
         })
     }
 
-    /// Connect's converter uses the options of `confluent/meta.proto` without importing it.
+    /// Imports `confluent/meta.proto` if the file uses its options, because Kafka Connect's
+    /// converter uses them without importing that file.
     fn import_meta(&mut self, file: &mut File) -> Result<Option<FileId>> {
         let mut used = false;
         let mut declared = false;
@@ -265,7 +272,7 @@ impl Compiler<'_> {
         Ok(self.symbols.file_of(META_OPTION))
     }
 
-    /// Returns the files that become visible.
+    /// Imports the named files, and returns the files that become visible.
     fn import_all(&mut self, names: &[String]) -> Result<BTreeSet<FileId>> {
         let mut visible = BTreeSet::new();
         let mut seen = BTreeSet::new();

@@ -1,4 +1,5 @@
-//! The messages of `descriptor.proto` that describe a file. Those of prost predate editions.
+//! The messages of `descriptor.proto` that describe a file. They are defined here because prost's
+//! versions predate Protobuf editions.
 
 use prost::DecodeError;
 use prost::bytes::{Buf, BufMut};
@@ -40,7 +41,7 @@ pub(super) struct File {
     pub(super) extensions: Vec<Field>,
     #[prost(message, optional, tag = "8")]
     pub(super) options: Option<Options>,
-    /// Positions in `imports`.
+    /// The public imports, as indexes into `imports`.
     #[prost(uint32, repeated, packed = "false", tag = "10")]
     pub(super) public_imports: Vec<u32>,
     #[prost(uint32, repeated, packed = "false", tag = "11")]
@@ -79,7 +80,8 @@ pub(super) struct Message {
     pub(super) visibility: i32,
 }
 
-/// A range in an enum includes its end, and one in a message does not.
+/// A range of reserved or extension numbers. The end is inclusive in an enum, and exclusive in a
+/// message.
 #[derive(Clone, prost::Message)]
 pub(super) struct Range {
     #[prost(int32, required, tag = "1")]
@@ -176,7 +178,7 @@ pub(super) struct Method {
     pub(super) streams_output: bool,
 }
 
-/// An options message. It stays encoded, because imports may extend it.
+/// An options message. It is kept in encoded form, because imported files may add extensions to it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Options {
     pub(super) encoded: Vec<u8>,
@@ -197,11 +199,12 @@ pub(super) enum Element<'a> {
     Method(&'a mut Method),
 }
 
-/// Takes an element and the scope in which its names are looked up.
+/// A callback for [`File::walk`]. It gets the scope in which an element's names are looked up, and
+/// the element.
 type Visitor<'a> = dyn FnMut(&str, Element<'_>) -> Result<(), SchemaError> + 'a;
 
 impl File {
-    /// `None` for an unknown syntax or edition.
+    /// Returns the file's syntax or edition, or `None` if it is unknown.
     pub(super) fn known_syntax(&self) -> Option<Syntax> {
         match (self.syntax.as_str(), self.edition) {
             ("" | "proto2", _) => Some(Syntax::Proto2),
@@ -212,7 +215,7 @@ impl File {
         }
     }
 
-    /// Visits each element before its children. An error gets the element's name.
+    /// Visits each element before its children. An error is prefixed with the name of its element.
     pub(super) fn walk(&mut self, visitor: &mut Visitor<'_>) -> Result<(), SchemaError> {
         let scope = &self.package;
         visitor(scope, Element::File(&mut self.options))?;
@@ -239,7 +242,8 @@ impl Message {
         flag(&self.options, 7) == Some(true)
     }
 
-    /// The number that `max` stands for. It is higher with `message_set_wire_format`.
+    /// Returns the field number that the keyword `max` stands for in this message. It is higher
+    /// with `message_set_wire_format`.
     pub(super) fn number_max(&self) -> i32 {
         match flag(&self.options, 1) {
             Some(true) => i32::MAX - 1,
@@ -299,7 +303,8 @@ impl<'a> Element<'a> {
         })
     }
 
-    /// The options, and the name of their message without the suffix `Options`.
+    /// Returns the element's options, and the name of their message type without the suffix
+    /// `Options`, such as `Field`.
     pub(super) fn into_options(self) -> (&'a mut Option<Options>, &'static str) {
         match self {
             Self::File(options) => (options, "File"),
@@ -316,7 +321,7 @@ impl<'a> Element<'a> {
 }
 
 impl Options {
-    /// The encoded values of the option `number`.
+    /// Returns the encoded values of the option whose field number is `number`.
     pub(super) fn values(&self, number: u32) -> impl Iterator<Item = &[u8]> {
         let mut rest = self.encoded.as_slice();
         let fields = std::iter::from_fn(move || {

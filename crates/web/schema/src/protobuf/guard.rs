@@ -1,5 +1,5 @@
 //! Limits on Protobuf descriptors, checked before names are resolved. They bound the work of each
-//! later step, and keep from prost-reflect what it assumes to be valid.
+//! later step, and reject malformed descriptors that prost-reflect would assume to be valid.
 
 use prost_reflect::DescriptorPool;
 
@@ -10,12 +10,12 @@ use crate::limits::{ELEMENTS_MAX, NAME_BYTES_MAX, at_most};
 
 /// The maximum nesting of messages, and the maximum number of parts in a package name.
 pub(super) const NESTING_MAX: usize = 32;
-/// Reserved or extension ranges in one message or enum.
+/// The maximum number of reserved or extension ranges in one message or enum.
 pub(super) const RANGES_MAX: usize = 512;
-/// The maximum product of the extensions of a message and the bytes that are decoded.
+/// The limit on a message's number of extensions times the number of bytes that are decoded.
 const EXTENSION_SEARCH_MAX: usize = 1 << 25;
 
-/// Totals over a file and its imports.
+/// Counts the declarations of a file and its imports, to enforce the limits on their total.
 #[derive(Default)]
 pub(super) struct Guard {
     elements: usize,
@@ -62,7 +62,8 @@ impl Guard {
     }
 }
 
-/// The bytes that prost-reflect may decode. It searches a message's extensions for each field.
+/// Returns the largest payload that prost-reflect may decode. It searches all of a message's
+/// extensions for each field, so more extensions mean a lower limit.
 pub(super) fn decodable_bytes(pool: &DescriptorPool) -> usize {
     let extensions = pool
         .all_messages()
@@ -78,7 +79,7 @@ fn check_nesting(message: &Message, depth: usize) -> Result<(), SchemaError> {
         .try_for_each(|nested| check_nesting(nested, depth + 1))
 }
 
-/// Checks what depends on the standard options, once they are encoded.
+/// Runs the checks that depend on standard options. Call this after those options are encoded.
 pub(super) fn check_shape(element: &Element<'_>) -> Result<(), SchemaError> {
     match element {
         Element::Message(message) => {
@@ -99,7 +100,8 @@ pub(super) fn check_shape(element: &Element<'_>) -> Result<(), SchemaError> {
     }
 }
 
-/// Ranges must not overlap, as in protoc. Those of enums include their end.
+/// Fails if ranges overlap, as protoc does. `inclusive` is set for enums, whose ranges include
+/// their end.
 fn check_ranges(ranges: &[Range], inclusive: bool) -> Result<(), SchemaError> {
     at_most(ranges.len(), RANGES_MAX, "ranges in a message or enum")?;
     let mut bounds: Vec<_> = ranges

@@ -15,8 +15,8 @@ pub(super) struct Literals<'a> {
     /// The options whose names need a leading dot.
     shadowed: &'a BTreeSet<String>,
     with_extensions: bool,
-    /// The size so far. A list repeats its name for each value, so the text can be far larger than
-    /// the encoded options.
+    /// The size of the text printed so far. A list repeats its name for each value, so the text can
+    /// be far larger than the encoded options.
     bytes: usize,
 }
 
@@ -29,7 +29,8 @@ impl<'a> Literals<'a> {
         }
     }
 
-    /// `name = value` for each option, standard options first. Features get one line each.
+    /// Returns `name = value` for each option, standard options first. Each edition feature gets
+    /// its own line.
     pub(super) fn options(mut self, options: &DynamicMessage) -> Texts {
         let mut options = options.clone();
         let features = options.take_field_by_name("features");

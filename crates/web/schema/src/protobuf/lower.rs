@@ -1,5 +1,6 @@
-//! Rewrites a linked file for prost-reflect, which knows no editions. Each feature that affects
-//! payloads becomes the label, type or option that means the same in proto2 and proto3.
+//! Rewrites ("lowers") a file for prost-reflect, which does not support editions. Each edition
+//! feature that affects payloads becomes the label, type or option that has the same meaning in
+//! proto2 or proto3.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ const LEGACY_JSON_CONFLICTS: u32 = 11;
 const PACKED: u32 = 2;
 const ALLOW_ALIAS: u32 = 2;
 
-// Values of features.
+// Enum values of the edition features in `descriptor.proto`.
 const IMPLICIT: i32 = 2;
 const LEGACY_REQUIRED: i32 = 3;
 const CLOSED: i32 = 2;
@@ -31,7 +32,8 @@ const NOT_VERIFIED: i32 = 3;
 const DELIMITED: i32 = 2;
 const BEST_EFFORT: i32 = 2;
 
-/// Part of `FeatureSet`. Zero stands for the default of editions 2023 and 2024.
+/// The fields of `FeatureSet` that affect payloads. Zero stands for the default of editions 2023
+/// and 2024.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 struct Features {
     #[prost(int32, tag = "1")]
@@ -48,7 +50,8 @@ struct Features {
     json_format: i32,
 }
 
-/// Adds the full names of the string fields that may hold any bytes to `unverified`.
+/// Lowers a file. Adds to `unverified` the full names of the string fields whose values need not be
+/// valid UTF-8.
 pub(super) fn lower(
     mut file: File,
     syntax: Syntax,
@@ -81,7 +84,8 @@ pub(super) fn lower(
         &mut file.enums,
         &mut file.extensions,
     )?;
-    // In proto2 every field has presence. JSON then omits absent fields, and nothing else changes.
+    // A file that is not valid as proto3 is lowered to proto2, where every field has presence. The
+    // only effect is that JSON omits absent fields.
     file.syntax = if lowering.fits_proto3 {
         "proto3"
     } else {
@@ -116,7 +120,8 @@ impl Lowering<'_> {
             let result = self.enumeration(features, definition);
             result.map_err(|error| error.within(qualify(scope, &definition.name)))?;
         }
-        // Higher numbers occur only in a MessageSet, whose items are read as unknown fields.
+        // Drop extensions with numbers above the normal maximum. They occur only in a MessageSet,
+        // whose items are read as unknown fields.
         extensions.retain(|extension| extension.number <= FIELD_NUMBER_MAX);
         extensions
             .iter_mut()
@@ -151,7 +156,8 @@ impl Lowering<'_> {
         if features.json_format == BEST_EFFORT
             || flag(&message.options, LEGACY_JSON_CONFLICTS) == Some(true)
         {
-            // JSON names may conflict. Such a field goes only by its own name.
+            // A field whose JSON name conflicts with another field's name keeps only its own name
+            // in JSON.
             let mut taken: BTreeSet<_> = message
                 .fields
                 .iter()
@@ -188,7 +194,8 @@ impl Lowering<'_> {
         let packed = flag(&field.options, PACKED).unwrap_or(features.repeated_encoding != EXPANDED);
         field.options = repeated.then(|| only(PACKED, packed));
         if matches!(field.kind(), Type::String | Type::Bytes) {
-            // Payloads do not depend on these defaults, and only the declared file is printed.
+            // Clear the default: payloads do not depend on it, and the schema text is printed from
+            // the original file, not the lowered file.
             field.default_value.iter_mut().for_each(Vec::clear);
         }
         if field.kind() == Type::String && features.utf8_validation == NOT_VERIFIED {
@@ -252,7 +259,8 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    /// Overrides `features` with those in the option `number`.
+    /// Returns `features`, overridden by the features that are set in the option with the field
+    /// number `number`.
     fn inherit(
         &self,
         mut features: Features,
@@ -270,7 +278,7 @@ impl Lowering<'_> {
     }
 }
 
-/// Options that consist of one boolean.
+/// Returns options in which only the boolean option `number` is set.
 fn only(number: u32, value: bool) -> Options {
     let mut options = Options::default();
     prost::encoding::bool::encode(number, &value, &mut options.encoded);

@@ -42,7 +42,7 @@ pub(super) struct Field {
     pub(super) content: Content,
     /// Whether the field is a repeated number, which may be packed or not.
     pub(super) packable: bool,
-    /// The field's position among the message's required fields.
+    /// The field's index among the message's required fields, or `None` if it is not required.
     pub(super) required: Option<usize>,
 }
 
@@ -73,8 +73,9 @@ impl Messages {
         })
     }
 
-    /// Returns the frame's message and payload. The message indexes are zigzag varints: a count,
-    /// then a position for each level of nesting. A count of 0 selects the first message.
+    /// Returns the message that the frame's message indexes select, and the payload after them. The
+    /// indexes are zigzag varints: a count, then a position for each level of nesting. A count of 0
+    /// selects the first message.
     #[inline]
     pub(super) fn select<'a>(&self, frame: &Frame<'a>) -> PayloadResult<(&Message, &'a [u8])> {
         let mut input = Input(frame.header_rest.unwrap_or(frame.body));
@@ -89,7 +90,8 @@ impl Messages {
 
     fn child(&self, scope: &[MessageId], index: usize) -> PayloadResult<&Message> {
         let declared = |&id: &MessageId| Some(&self.table[id]).filter(|each| !each.is_map_entry);
-        // A client that derives indexes from `.proto` text does not count map entries.
+        // If the index names a map entry or is out of range, count again without map entries, as a
+        // client does that derives the indexes from `.proto` text.
         let found = scope
             .get(index)
             .and_then(declared)
@@ -161,7 +163,8 @@ impl Message {
         })
     }
 
-    /// The cost of converting one such message to JSON, which visits absent fields too.
+    /// Returns the relative cost of converting one such message to JSON, which also visits absent
+    /// fields.
     #[inline]
     pub(super) fn weight(&self) -> usize {
         1 + self.fields.len() / 256

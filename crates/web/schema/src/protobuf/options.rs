@@ -12,18 +12,18 @@ use crate::limits::{DEPTH_MAX, ELEMENTS_MAX, at_most};
 
 type Result<T = ()> = std::result::Result<T, SchemaError>;
 
-/// The values in the options of a schema and its imports.
+/// The maximum number of option values in a schema and its imports.
 const VALUES_MAX: usize = 5 * ELEMENTS_MAX;
 
 pub(super) struct Encoder<'a> {
-    /// Without them, extensions are skipped.
+    /// The symbols by which custom options are resolved. If `None`, custom options are skipped.
     pub(super) symbols: Option<&'a Visible<'a>>,
     pub(super) scope: &'a str,
-    /// The number of values so far.
+    /// The number of option values that have been encoded so far.
     pub(super) values: &'a mut usize,
 }
 
-/// A field or an extension.
+/// The field or extension that an option value is assigned to.
 struct Slot {
     number: u32,
     kind: Kind,
@@ -91,7 +91,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Parses the name of an extension of `message`, and the bracket `close`.
+    /// Parses the name of an extension of `message`, followed by the closing bracket `close`.
     fn extension(
         &mut self,
         message: &MessageDescriptor,
@@ -104,7 +104,8 @@ impl Encoder<'_> {
         let Some(symbols) = self.symbols else {
             return Ok(None);
         };
-        // A printed name is a full name, and the text format has no leading dot to say so.
+        // Inside `[...]`, also try the name as a full name: that is how it is printed, and the text
+        // format has no leading dot to mark a full name.
         let (name, _) = symbols
             .resolve(scope, &name, &[Symbol::Extension])
             .or_else(|error| {
@@ -125,7 +126,8 @@ impl Encoder<'_> {
         }))
     }
 
-    /// One value, or a list. Confluent's Java library also prints lists outside braces.
+    /// Parses and encodes one value, or a list of values. Lists are also accepted outside braces,
+    /// because Confluent's Java library prints them there.
     fn values_of(
         &mut self,
         slot: &Slot,
@@ -145,7 +147,8 @@ impl Encoder<'_> {
         tokens.expect("]")
     }
 
-    /// The text format, which applies `in_braces`, has more spellings of booleans and enums.
+    /// Parses and encodes one value. With `in_braces`, Protobuf's text format applies, which has
+    /// more spellings of booleans and enums.
     fn value(
         &mut self,
         slot: &Slot,
@@ -248,7 +251,8 @@ impl Encoder<'_> {
         self.values_of(slot, tokens, depth, true, out)
     }
 
-    /// The rest of `[type.googleapis.com/pkg.Name] { ... }`.
+    /// Parses and encodes the remainder of an `Any` value, whose syntax is
+    /// `[type.googleapis.com/pkg.Name] { ... }`.
     fn any(
         &mut self,
         any: &MessageDescriptor,
@@ -275,7 +279,7 @@ impl Encoder<'_> {
     }
 }
 
-/// A group also goes by the name of its message.
+/// Looks up a field by name. A group can also be named by its message type.
 fn field(message: &MessageDescriptor, name: &str) -> Result<Slot> {
     let group = || {
         message

@@ -16,7 +16,8 @@ use crate::limits::{ELEMENTS_MAX, SCHEMA_BYTES_MAX, at_most};
 
 type Result<T = ()> = std::result::Result<T, SchemaError>;
 
-/// The end of a range in a message that ends with `max`, whose value depends on an option.
+/// A placeholder for the end of a message's range that ends with `max`. The real value depends on
+/// an option, which is not known yet.
 pub(super) const OPEN_END: i32 = -1;
 
 pub(super) fn parse(text: &str) -> Result<File> {
@@ -156,7 +157,7 @@ impl Parser<'_> {
             ..Message::default()
         };
         self.block(&mut |parser| parser.member(&mut message))?;
-        // In proto3, each `optional` field is alone in a oneof.
+        // In proto3, each `optional` field gets a synthetic oneof of its own.
         let fields = message.fields.iter().map(|field| &field.name);
         let oneofs = message.oneofs.iter().map(|oneof| &oneof.name);
         let mut names: BTreeSet<_> = fields.chain(oneofs).cloned().collect();

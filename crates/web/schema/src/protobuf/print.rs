@@ -20,9 +20,9 @@ type Printed<T = ()> = Result<T, SchemaError>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
     Canonical,
-    /// With imports, fields and reservations sorted.
+    /// The canonical text with imports, fields and reservations sorted.
     Normalized,
-    /// Without extensions, extension ranges and custom options.
+    /// The canonical text without extensions, extension ranges and custom options.
     WithoutExtensions,
 }
 
@@ -44,13 +44,14 @@ struct Printer<'a> {
     style: Style,
 }
 
-/// The messages of a file or message.
+/// The messages that are declared directly in a file or in a message.
 struct Scope<'a> {
     name: String,
-    /// Map entries and groups are printed as part of their field. The keys are type names.
+    /// The map entry messages, by type name. Like `groups`, they are printed as part of their
+    /// field.
     entries: BTreeMap<String, &'a Message>,
     groups: BTreeMap<String, &'a Message>,
-    /// The others that are not yet printed, each with its position.
+    /// The ordinary messages that are not printed yet, each with its position in the descriptor.
     pending: VecDeque<(usize, &'a Message)>,
     next_position: usize,
 }
@@ -289,7 +290,7 @@ impl Printer<'_> {
             ranges.map(|each| range(each.start, each.end, i32::MAX)),
         )?;
         let mut values: Vec<_> = definition.values.iter().collect();
-        // The first value is the default, so it keeps its place.
+        // An enum's first value is its default, so sorting leaves it in place.
         if let (Style::Normalized, [_, rest @ ..]) = (self.style, values.as_mut_slice()) {
             rest.sort_by_key(|value| value.number);
         }

@@ -29,11 +29,11 @@ pub(super) struct Symbols {
 struct Declaration {
     symbol: Symbol,
     file: FileId,
-    /// Whether only its own file may use it (edition 2024).
+    /// Whether only the declaring file may use the symbol (`local` in edition 2024).
     local: bool,
 }
 
-/// The symbols of some files, as the last declared file sees them.
+/// The symbols that are visible to the most recently declared file.
 pub(super) struct Visible<'a> {
     symbols: &'a Symbols,
     files: &'a BTreeSet<FileId>,
@@ -85,7 +85,7 @@ impl Symbols {
 }
 
 impl Visible<'_> {
-    /// Replaces the type names in `file` by full names, and fills in kinds and JSON names.
+    /// Replaces the type names in `file` with full names, and fills in field types and JSON names.
     pub(super) fn link(&self, file: &mut File) -> Result {
         file.walk(&mut |scope, element| {
             let link = |name: &mut String, accepted: &[Symbol]| -> Result<Symbol> {
@@ -122,8 +122,8 @@ impl Visible<'_> {
         })
     }
 
-    /// The full name that `name` stands for in `scope`. The innermost scope that has the first
-    /// part of a dotted name must have all of it.
+    /// Returns the full name that `name` stands for in `scope`. As in protoc, a dotted name is
+    /// looked up only in the innermost scope that declares its first part.
     pub(super) fn resolve(
         &self,
         scope: &str,
@@ -187,7 +187,7 @@ impl Visible<'_> {
     }
 }
 
-/// `scope` and the scopes around it, ending with the empty one.
+/// Returns `scope` and its enclosing scopes, from the innermost to the empty root scope.
 fn outwards(scope: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(scope), |scope| {
         (!scope.is_empty()).then(|| scope.rsplit_once('.').map_or("", |(outer, _)| outer))

@@ -37,7 +37,8 @@ impl Write for SizeLimit {
     }
 }
 
-/// The JSON mapping expands embedded messages that validation treats as bytes.
+/// Limits the nesting depth of the JSON. Validation alone does not, because the JSON mapping
+/// expands embedded messages (`Any`) that validation treats as bytes.
 struct DepthLimit(usize);
 
 impl Formatter for DepthLimit {

@@ -7,13 +7,13 @@ use crate::limits::{NAME_BYTES_MAX, at_most};
 
 type Result<T = ()> = std::result::Result<T, SchemaError>;
 
-/// A position in a text. A copy looks ahead.
+/// A cursor over the tokens of a text. Copy it to look ahead.
 #[derive(Clone, Copy)]
 pub(super) struct Tokens<'a> {
     text: &'a str,
     /// The next token; empty at the end of the text.
     pub(super) token: &'a str,
-    /// The offset of `token`.
+    /// The byte offset of `token` in the text.
     start: usize,
 }
 
@@ -58,7 +58,7 @@ impl<'a> Tokens<'a> {
         &self.text[earlier.start..self.start]
     }
 
-    /// `line:column`, counted from 1.
+    /// Returns the current position as `line:column`, both counted from 1.
     pub(super) fn location(&self) -> String {
         let lines = self.text[..self.start].split('\n');
         let column = lines.clone().next_back().unwrap_or("").chars().count() + 1;
@@ -92,7 +92,7 @@ impl<'a> Tokens<'a> {
         self.advance()
     }
 
-    /// Identifiers that are separated by dots, and may start with one.
+    /// Parses identifiers that are separated by dots, with an optional leading dot.
     pub(super) fn dotted_name(&mut self) -> Result<String> {
         let mut name = String::from(if self.eat(".")? { "." } else { "" });
         loop {
@@ -105,7 +105,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// A decimal, octal or hexadecimal integer in the range of `T`.
+    /// Parses a decimal, octal or hexadecimal integer in the range of `T`.
     pub(super) fn integer<T: TryFrom<i128>>(&mut self) -> Result<T> {
         let sign = if T::try_from(-1).is_ok() && self.eat("-")? {
             -1
@@ -119,7 +119,7 @@ impl<'a> Tokens<'a> {
         Ok(value)
     }
 
-    /// An integer, a floating-point number, `inf` or `nan`.
+    /// Parses an integer, a floating-point number, `inf` or `nan`.
     pub(super) fn float<T: std::str::FromStr>(&mut self) -> Result<T> {
         let sign = if self.eat("-")? { "-" } else { "" };
         let digits = unsigned(self.token).map_or_else(|| self.token.to_owned(), |n| n.to_string());
@@ -130,7 +130,7 @@ impl<'a> Tokens<'a> {
         Ok(value)
     }
 
-    /// One or more adjacent string literals.
+    /// Parses and concatenates one or more adjacent string literals.
     pub(super) fn bytes(&mut self) -> Result<Vec<u8>> {
         if !self.at_string() {
             return Err(self.expected("a string"));

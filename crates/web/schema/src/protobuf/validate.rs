@@ -82,7 +82,7 @@ impl Level<'_> {
         Ok(())
     }
 
-    /// Inlined so that scalar fields cost no call.
+    /// Checks one value. The function is inlined, so that scalar fields cost no call.
     #[inline(always)]
     fn value(
         self,
@@ -127,7 +127,8 @@ impl Level<'_> {
         Ok(())
     }
 
-    /// Adds `field` to the error's path. A list index is counted from the `preceding` fields.
+    /// Adds `field` to the error's path. For a repeated field, the element's index is found by
+    /// counting that field's occurrences in `preceding`.
     #[cold]
     fn locate(
         self,

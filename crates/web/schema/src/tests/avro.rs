@@ -15,7 +15,7 @@ fn avro(text: &str) -> Schema {
 }
 
 #[test]
-fn verdicts() {
+fn compatibility_checks_give_the_verdicts_in_the_test_data() {
     check_verdicts(
         Format::Avro,
         RECORD,
@@ -23,9 +23,9 @@ fn verdicts() {
     );
 }
 
-/// <https://github.com/Aiven-Open/karapace/issues/411> and 422.
+/// A regression test for <https://github.com/Aiven-Open/karapace/issues/411> and issue 422 there.
 #[test]
-fn the_canonical_text_ignores_spelling_and_keeps_properties() {
+fn the_canonical_text_ignores_formatting_and_keeps_properties() {
     assert_eq!(avro(r#"{ "type": "string" }"#).canonical(), r#""string""#);
     let schema = avro(r#"{"z":1.50,"size":1,"a":2,"doc":"d","name":"x.y.F","type":"fixed"}"#);
     let head = r#"{"type":"fixed","name":"F","namespace":"x.y","doc":"d","size":1"#;
@@ -100,7 +100,7 @@ fn the_deepest_schemas_fit_the_stack() {
 }
 
 #[test]
-fn invalid_schemas_name_the_field() {
+fn the_error_for_an_invalid_schema_names_the_field() {
     for (field, expected) in [
         (r#""F""#, "record R: field f: type F is not defined"),
         (r#"["int","int"]"#, "int twice"),
@@ -119,9 +119,9 @@ fn invalid_schemas_name_the_field() {
     }
 }
 
-/// <https://github.com/confluentinc/schema-registry/issues/4112>
+/// A regression test for <https://github.com/confluentinc/schema-registry/issues/4112>.
 #[test]
-fn defaults_are_checked_separately_and_may_match_any_branch() {
+fn defaults_are_checked_apart_from_parsing_and_may_match_any_union_branch() {
     let check = |field| avro(&RECORD.replace('%', field)).check_defaults();
     assert_error(check(r#""string","default":null"#), "R.f: expected string");
     assert_eq!(check(r#"["string","null"],"default":null"#), Ok(()));
@@ -132,7 +132,7 @@ fn defaults_are_checked_separately_and_may_match_any_branch() {
 }
 
 #[test]
-fn json_round_trips_exactly() {
+fn json_that_is_encoded_and_decoded_again_is_unchanged() {
     let schema = avro(TRIP);
     assert_eq!(round_trip(&schema, VALUE), VALUE);
     let variant = VALUE
@@ -149,7 +149,7 @@ fn json_round_trips_exactly() {
 }
 
 #[test]
-fn damaged_payloads_are_rejected_with_their_path() {
+fn a_damaged_payload_is_rejected_with_the_path_of_the_field() {
     let schema = avro(TRIP);
     let mut payload = schema.encode(1, VALUE, None).unwrap().split_off(5);
     assert!((0..payload.len()).all(|end| validate(&schema, &payload[..end]).is_err()));

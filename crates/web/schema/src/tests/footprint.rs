@@ -1,13 +1,14 @@
-//! [`Schema::heap_bytes`] against what the allocator holds.
+//! Compares the estimate [`Schema::heap_bytes`] with the memory that is really allocated.
 
 use serde_json::{Value, json};
 
 use super::*;
 
-/// What the allocator adds to an allocation, at most.
+/// The allocator's overhead per allocation, at most.
 const ALLOCATION_OVERHEAD: i64 = 24;
 
-/// Checks the bound for a schema that has validated `payload`, and returns its slack as a factor.
+/// Asserts that the estimate covers the real memory of a schema that has validated `payload`.
+/// Returns the estimate divided by the real memory.
 #[track_caller]
 fn check(format: Format, text: &str, payload: &Value) -> usize {
     let load = || {
@@ -35,7 +36,7 @@ fn members(count: usize, prefix: &str, value: &Value) -> Value {
 }
 
 #[test]
-fn ordinary_schemas_are_charged_a_small_multiple_of_their_memory() {
+fn the_memory_estimate_of_an_ordinary_schema_is_a_small_multiple_of_its_real_memory() {
     for (format, text) in [
         (Format::Avro, include_str!("../../testdata/trip.avsc")),
         (Format::Protobuf, include_str!("../../testdata/trip.proto")),
@@ -50,7 +51,7 @@ fn ordinary_schemas_are_charged_a_small_multiple_of_their_memory() {
 }
 
 #[test]
-fn dense_schemas_are_charged_at_least_their_memory() {
+fn the_memory_estimate_covers_schemas_with_many_tiny_declarations() {
     let nested = many(200, |_| json!({"": {"": [0]}}));
     let long = "n".repeat(400);
     let names = many(200, |n| json!(format!("a{n}")));
@@ -102,7 +103,7 @@ fn dense_schemas_are_charged_at_least_their_memory() {
 }
 
 #[test]
-fn compiled_patterns_are_charged_and_limited() {
+fn compiled_patterns_count_towards_the_memory_estimate_and_are_limited() {
     let text: String = (0..500).map(|n| format!("{n:b}é")).collect();
     let pattern = |n| format!(r"^\p{{L}}{{{n}}}x|1[01é]{{12}}y");
     let schema = json!({"allOf": many(3, |n| json!({"not": {"pattern": pattern(n + 1)}}))});

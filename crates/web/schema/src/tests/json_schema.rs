@@ -1,4 +1,4 @@
-//! JSON Schema.
+//! Tests of JSON Schema: compatibility, references, validation and limits.
 
 use serde_json::json;
 
@@ -9,7 +9,7 @@ fn schema(text: &str) -> Schema {
 }
 
 #[test]
-fn verdicts() {
+fn compatibility_checks_give_the_verdicts_in_the_test_data() {
     check_verdicts(
         Format::Json,
         r#"{"properties":{"f":{%}}}"#,
@@ -18,7 +18,7 @@ fn verdicts() {
 }
 
 #[test]
-fn the_lenient_policy_ignores_only_content_models() {
+fn the_lenient_policy_only_allows_adding_and_removing_optional_properties() {
     let old = schema(r#"{"properties":{"a":{"type":"null"}}}"#);
     let new = r#"{"properties":{"b":{"type":"string"}},"additionalProperties":false}"#;
     assert_eq!(verdict(&schema(new), &old, Policy::Lenient), "ok");
@@ -35,7 +35,8 @@ fn only_normalization_reorders_members() {
     assert_eq!(schema.normalized(), r#"{"maximum":1.50,"type":"number"}"#);
 }
 
-/// No fetching: <https://github.com/Apicurio/apicurio-registry/pull/9271>.
+/// A `$ref` must never be fetched from the network; see
+/// <https://github.com/Apicurio/apicurio-registry/pull/9271>.
 #[test]
 fn references_resolve_only_to_registered_schemas() {
     for name in ["a.json", "../types/a.json", "https://example.com/a.json"] {
@@ -78,7 +79,7 @@ fn invalid_schemas_are_explained() {
 }
 
 #[test]
-fn a_backtracking_pattern_can_be_registered_but_validates_nothing() {
+fn a_schema_with_a_backtracking_pattern_is_valid_but_rejects_all_payloads() {
     for text in [
         r#"{"pattern":"(?<!a)b"}"#,
         r#"{"patternProperties":{"a(?!b)":{"type":"null"}}}"#,
@@ -109,7 +110,7 @@ fn invalid_payloads_are_rejected_with_their_path() {
 }
 
 #[test]
-fn a_relative_root_id_keeps_local_references() {
+fn local_references_resolve_in_a_schema_with_a_relative_root_id() {
     let text = r##"{"$id":"a/b.json","type":"array","items":{"$ref":"#/x"},"x":{"type":"null"}}"##;
     assert_error(validate(&schema(text), b"[1]"), "[0]: ");
 }
@@ -177,7 +178,7 @@ fn validation_can_be_interrupted_within_a_record_and_within_a_string() {
 }
 
 #[test]
-fn what_cannot_be_interrupted_is_limited() {
+fn validation_steps_that_cannot_be_interrupted_have_a_size_limit() {
     let schema = schema(r#"{"patternProperties":{"^a{1000}b":false}}"#);
     let name = json!({"c".repeat(100_000): 1}).to_string();
     assert_error(validate(&schema, name.as_bytes()), "name is too long");

@@ -10,7 +10,7 @@ fn proto(text: &str) -> Schema {
 }
 
 #[test]
-fn verdicts() {
+fn compatibility_checks_give_the_verdicts_in_the_test_data() {
     check_verdicts(
         Format::Protobuf,
         "message M { % }",
@@ -22,9 +22,10 @@ fn verdicts() {
     );
 }
 
-/// Maps and proto3 `optional`: <https://github.com/Aiven-Open/karapace/issues/1319> and 913.
+/// Covers maps and proto3 `optional`; see <https://github.com/Aiven-Open/karapace/issues/1319> and
+/// issue 913 there.
 #[test]
-fn a_descriptor_prints_as_its_source() {
+fn a_serialized_descriptor_has_the_same_canonical_text_as_its_source() {
     for text in [TRIP, LEGACY] {
         let schema = proto(&text.replace(".air.", "").replace(";\n", "; // {\n"));
         assert_eq!(schema.canonical(), text);
@@ -41,7 +42,7 @@ fn a_descriptor_prints_as_its_source() {
 }
 
 #[test]
-fn an_explicit_map_entry_becomes_a_map() {
+fn an_explicit_map_entry_message_is_printed_as_a_map_field() {
     let entry = "message AEntry { option map_entry = true; string key = 1; bool value = 2; }";
     let schema = proto(&format!(
         "syntax = 'proto3'; message M {{ repeated AEntry a = 1; {entry} }}"
@@ -54,7 +55,7 @@ fn an_explicit_map_entry_becomes_a_map() {
 }
 
 #[test]
-fn changes_in_imported_messages_count() {
+fn an_incompatible_change_in_an_imported_message_is_reported() {
     let with = |import| {
         parse(
             Format::Protobuf,
@@ -89,7 +90,7 @@ fn public_imports_are_transitive_and_others_are_not() {
 }
 
 #[test]
-fn connect_may_use_its_options_without_importing_them() {
+fn confluent_meta_options_may_be_used_without_importing_their_file() {
     let option = r#"[(confluent.field_meta) = { params: { key: "scale", value: "2" } }]"#;
     let listed = option
         .replace("params: {", "params: [{")
@@ -105,7 +106,7 @@ fn connect_may_use_its_options_without_importing_them() {
 }
 
 #[test]
-fn features_apply_to_payloads() {
+fn edition_features_affect_how_payloads_are_read() {
     let schema = proto(
         "edition = '2024';
         option features = { field_presence: IMPLICIT message_encoding: DELIMITED };
@@ -134,7 +135,7 @@ fn features_apply_to_payloads() {
 }
 
 #[test]
-fn verdicts_compare_encodings_across_syntaxes() {
+fn compatibility_across_syntaxes_depends_on_the_wire_encoding() {
     let old = proto("message M { required int32 a = 1; optional group G = 2 {} }");
     let edition = |first, second| {
         proto(&format!(
@@ -210,7 +211,7 @@ fn invalid_schemas_are_explained() {
 }
 
 #[test]
-fn json_round_trips_exactly() {
+fn json_that_is_encoded_and_decoded_again_is_unchanged() {
     let value = concat!(
         r#"{"id":9007199254740993,"cabin":"ECONOMY","legs":[{"origin":"EWR","delays":[-1,2]}],"#,
         r#""weights":{"a":0.5},"code":"AP8=","start":"2013-01-01T05:00:00Z"}"#
@@ -235,7 +236,7 @@ fn message_indexes_count_map_entries_and_survive_normalization() {
 }
 
 #[test]
-fn damaged_payloads_are_rejected_with_their_path() {
+fn a_damaged_payload_is_rejected_with_the_path_of_the_field() {
     let trip = proto(TRIP);
     let order = proto(LEGACY);
     assert_eq!(
@@ -288,7 +289,7 @@ fn conversion_is_limited_by_the_fields_and_extensions_that_it_visits() {
 }
 
 #[test]
-fn only_decoding_limits_the_number_of_messages() {
+fn a_payload_with_very_many_messages_validates_but_is_not_converted_to_json() {
     let schema = proto("message M { repeated M m = 1; }");
     let record = [vec![0; 6], [0x0a, 0].repeat(1 << 17)].concat();
     let frame = Frame::parse(&record, None).unwrap();

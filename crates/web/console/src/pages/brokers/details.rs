@@ -1,4 +1,4 @@
-//! One broker's state, traffic, listeners, disks, links and replicas.
+//! One broker's state, traffic, listeners, disks, network links and replicas.
 
 use std::sync::Arc;
 
@@ -35,10 +35,10 @@ struct Details<'a> {
     broker: Broker,
     sees_cluster: bool,
     charts: Vec<Chart>,
-    /// Empty if the broker did not describe them.
+    /// The broker's log directories. Empty if the broker did not describe them.
     dirs: Vec<LogDir>,
     degradations: Vec<&'a Degradation>,
-    /// To and from the other brokers.
+    /// The network links between this broker and the other brokers, in both directions.
     links: Vec<&'a Link>,
     rows: Vec<Replica<'a>>,
     table: Sorted,
@@ -50,7 +50,7 @@ struct Replica<'a> {
     role: &'static str,
     status: Status,
     size_bytes: Option<i64>,
-    /// The log directory, and the target of a move.
+    /// The replica's log directory, followed by the target directory if it is being moved.
     location: String,
 }
 
@@ -99,7 +99,8 @@ pub(in crate::pages) async fn show(
         row.location = Vec::from_iter(current.chain(future).map(|dir| &*dir.path)).join(" → ");
         let replica = dirs.iter().find_map(|dir| dir.replicas.get(&row.key));
         row.size_bytes = replica.map(|replica| replica.size_bytes);
-        // It is known only now which brokers are unreachable.
+        // Compute role and status again, because it is known only now which brokers are
+        // unreachable.
         row.role = replicas::role(&cx, row.state, &id);
         row.status = replicas::status(&cx, &row.key.topic, row.state);
     }
@@ -134,7 +135,8 @@ fn tone(link: &Link) -> &'static str {
     }
 }
 
-/// Returns the visible replicas that match the filter, with those out of sync first.
+/// Returns the broker's replicas that the user may see and that match the filter, with the
+/// out-of-sync replicas first.
 fn replicas_of<'a>(
     cx: &Context,
     image: &'a Image,

@@ -8,7 +8,8 @@ use ottla_stats::GroupLag;
 
 use crate::{context::Context, pages::sources};
 
-/// The time limit of each call. The page has already waited for the lag.
+/// The timeout of each call for a hint. It is short, because the page has already waited for the
+/// lag.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const DEAD_LETTERS_KEY: &str = "errors.deadletterqueue.topic.name";
 const COPY_KEY: &str = "errors.deadletterqueue.copy.record.enable";
@@ -18,12 +19,21 @@ pub(super) struct Hints {
     /// The number of partitions with records but without a committed offset.
     pub(super) uncommitted: usize,
     pub(super) blocking: Vec<BlockingTransaction>,
-    /// A share group's dead-letter topic, whether it accepts dead letters, and whether they are copies.
-    pub(super) dead_letters: Option<(String, bool, bool)>,
+    pub(super) dead_letters: Option<DeadLetterTopic>,
+}
+
+/// The dead-letter topic of a share group.
+pub(super) struct DeadLetterTopic {
+    pub(super) name: String,
+    /// Whether the topic exists and accepts dead letters.
+    pub(super) is_ready: bool,
+    /// Whether a dead letter is a copy of its record, and not only the record's position.
+    pub(super) has_copies: bool,
 }
 
 impl Hints {
-    /// Queries the brokers as the user. `group` must have only topics that the user may describe.
+    /// Queries the brokers as the user. `group` must contain only topics that the user may
+    /// describe.
     pub(super) async fn gather(cx: &Context, id: &str, group: &GroupLag) -> Hints {
         let admin = cx.admin().timeout(CALL_TIMEOUT);
         let behind = group.partitions.iter().filter(|row| {
@@ -52,7 +62,7 @@ async fn dead_letters(
     admin: &Admin,
     id: &str,
     group: &GroupLag,
-) -> Option<(String, bool, bool)> {
+) -> Option<DeadLetterTopic> {
     if group.kind != GroupType::Share || !cx.allows(Operation::DescribeConfigs, Resource::group(id))
     {
         return None;
@@ -61,7 +71,7 @@ async fn dead_letters(
     let mut configs = admin.describe_configs(&resource).await.ok()?;
     let name = configs.remove(DEAD_LETTERS_KEY)?.value?;
     let is_true = |value: &String| value.trim().eq_ignore_ascii_case("true");
-    let copies = configs
+    let has_copies = configs
         .remove(COPY_KEY)?
         .value
         .as_ref()
@@ -72,5 +82,6 @@ async fn dead_letters(
         .as_ref()
         .and_then(|configs| configs.get(CONSENT_KEY));
     let is_ready = consent.is_some_and(is_true);
-    (!name.is_empty() && sources::sees_topic(cx, &name)).then_some((name, is_ready, copies))
+    let is_visible = !name.is_empty() && sources::sees_topic(cx, &name);
+is_visible.then_some(DeadLetterTopic { name, is_ready, has_copies })
 }

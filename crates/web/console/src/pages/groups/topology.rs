@@ -17,7 +17,8 @@ use crate::{
 const BOX: (usize, usize) = (280, 44);
 const CELL: (usize, usize) = (304, 76);
 const LINE_CHARACTERS_MAX: usize = 38;
-/// These keep a page below 3 MiB, whatever a member has sent. Items are titles, boxes and edges.
+/// With `ITEMS_MAX`, this limit keeps a page below 3 MiB, whatever topology a member has sent.
+/// Items are titles, boxes and edges.
 const TEXT_CHARACTERS_MAX: usize = 100;
 const ITEMS_MAX: usize = 2_000;
 
@@ -106,7 +107,8 @@ fn draw(title: String, nodes: &[TopologyNode]) -> Drawing {
     }
 }
 
-/// Returns for each node the length of the longest path to it. A cycle's edges are ignored.
+/// Returns each node's row in the drawing: the length of the longest path to the node. The edges of
+/// a cycle are ignored.
 fn rows(successors: &[Vec<usize>]) -> Vec<usize> {
     let mut rows = vec![0; successors.len()];
     let mut inputs = vec![0_usize; successors.len()];
@@ -152,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_below_all_its_inputs_and_a_cycle_ends() {
+    fn a_node_is_drawn_below_all_its_inputs_and_a_cycle_does_not_hang_the_layout() {
         assert_eq!(rows(&[vec![1, 2], vec![2], vec![], vec![2]]), [0, 1, 2, 0]);
         assert_eq!(rows(&[vec![1], vec![2], vec![1]]), [0, 1, 0]);
     }

@@ -1,4 +1,5 @@
-//! What one tenant can take from, or learn about, another (guarantee `tenant-fairness`).
+//! Tests that one tenant can neither exhaust another tenant's resources nor see its schemas
+//! (guarantee `tenant-fairness`).
 
 use std::{convert::Infallible, pin::pin, time::Duration};
 
@@ -23,7 +24,8 @@ fn referring(mut body: Value, name: &str, subject: &str) -> Value {
     body
 }
 
-/// Each way to store something, in a context that `#` numbers.
+/// One request for each way to store something in the registry. `#` is replaced with a number, so
+/// that each request uses a new context.
 fn stores() -> [(&'static str, Value); 5] {
     let nested = json!({"x": vec![json!({"": {"": 0}}); 100]});
     let base = referring(record("R", "f", "Base"), "Base", ":.:base");
@@ -60,7 +62,7 @@ fn fill(request: &str, body: &Value) -> Model {
 }
 
 #[test]
-fn stored_state_leaves_room_for_others_and_always_loads() {
+fn a_tenant_at_its_storage_limit_blocks_neither_other_tenants_nor_loading() {
     for (request, body) in stores() {
         let mut model = fill(request, &body);
         model
@@ -83,7 +85,7 @@ fn stored_state_leaves_room_for_others_and_always_loads() {
 }
 
 #[test]
-fn stored_state_is_charged_what_it_and_a_copy_allocate() {
+fn the_storage_charge_covers_the_memory_of_the_state_and_of_one_copy() {
     for (request, body) in stores() {
         let log = fill(request, &body).log;
         let mut states = None;
@@ -106,7 +108,7 @@ fn stored_state_is_charged_what_it_and_a_copy_allocate() {
 }
 
 #[test]
-fn a_deletion_moves_no_charge_to_the_deleter() {
+fn a_tenant_that_deletes_another_tenants_schema_is_not_charged() {
     let mut model = Model::default();
     model
         .call_as(
@@ -124,7 +126,7 @@ fn a_deletion_moves_no_charge_to_the_deleter() {
 }
 
 #[test]
-fn inherited_metadata_has_the_same_limit() {
+fn inherited_metadata_counts_towards_the_size_limit_of_metadata() {
     let mut model = Model::default();
     let half = "x".repeat(40 << 10);
     model
@@ -138,7 +140,7 @@ fn inherited_metadata_has_the_same_limit() {
 }
 
 #[test]
-fn the_cache_evicts_from_the_largest_holder() {
+fn the_schema_cache_evicts_from_the_tenant_that_uses_the_most() {
     let mut model = Model::default();
     *model.snapshot.cache.lock() = Cache::new(100 << 10);
     let mut parse = |user: &str, n: usize| {
@@ -186,7 +188,7 @@ async fn unfinished_bodies_delay_no_other_tenant_and_time_out() {
 }
 
 #[test]
-fn unsent_responses_block_only_large_ones_of_their_tenant() {
+fn unsent_responses_block_only_further_large_responses_to_the_same_tenant() {
     let large = SMALL_RESPONSE_BYTES + 1;
     let limits = Limits {
         responses: ottla_budget::Budget::new("bytes", 5 * large),
@@ -202,7 +204,7 @@ fn unsent_responses_block_only_large_ones_of_their_tenant() {
 }
 
 #[test]
-fn a_long_handler_gives_its_thread_to_a_tenant_without_one() {
+fn a_long_running_handler_is_stopped_when_another_tenant_waits_for_a_thread() {
     let limits = Limits::default();
     let seconds = Duration::from_secs;
     for threads in [limits.parsers, limits.readers, limits.writers] {
@@ -232,7 +234,7 @@ fn a_long_handler_gives_its_thread_to_a_tenant_without_one() {
 }
 
 #[test]
-fn an_alias_needs_the_permission_on_both_subjects() {
+fn using_an_alias_needs_the_permission_on_the_alias_and_on_its_target() {
     let mut model = Model::default();
     model
         .call(
@@ -256,7 +258,7 @@ fn an_alias_needs_the_permission_on_both_subjects() {
 }
 
 #[test]
-fn no_error_quotes_a_hidden_schema() {
+fn no_error_quotes_a_schema_that_the_caller_may_not_see() {
     let mut model = Model::default();
     for (subject, body) in [
         ("secret", record("Inner", "hidden_field", "string")),

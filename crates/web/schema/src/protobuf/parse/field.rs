@@ -8,7 +8,7 @@ use crate::protobuf::descriptor::{
 use crate::protobuf::literal::escape;
 
 impl Parser<'_> {
-    /// A group or map also adds its message to `siblings`.
+    /// Parses a field. A group or map field also adds its implicit message to `siblings`.
     pub(super) fn field(&mut self, place: Place, siblings: &mut Vec<Message>) -> Result<Field> {
         let label = self.label(place)?;
         let mut field = Field::default();
@@ -110,7 +110,7 @@ impl Parser<'_> {
         Ok([key, value])
     }
 
-    /// The default as a descriptor spells it.
+    /// Parses a field's default, and returns it in the form that a descriptor stores.
     pub(super) fn default_value(&mut self, field: &Field) -> Result<Vec<u8>> {
         ensure(
             self.syntax != Syntax::Proto3,
@@ -137,7 +137,7 @@ impl Parser<'_> {
     }
 }
 
-/// Makes `field` a list of entries, and returns their message.
+/// Turns the map field `field` into a repeated field of entries, and returns the entry message.
 fn map_entry(field: &mut Field, mut types: [Field; 2]) -> Message {
     field.set_label(Label::Repeated);
     field.type_name = camel_case(&format!("_{}", field.name)) + "Entry";
