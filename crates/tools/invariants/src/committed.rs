@@ -130,8 +130,8 @@ impl Committed {
             .map_or(&[], |ledger| &ledger.batches)
     }
 
-    /// Stops expecting the batches above `end`, after a power loss of data that was acknowledged
-    /// without fsync.
+    /// Stops expecting the batches above `end`. Call this after a power loss has destroyed data
+    /// that was acknowledged without fsync.
     pub fn forget_above(&mut self, partition: PartitionId, end: i64) {
         if let Some(ledger) = self.ledgers.get_mut(&partition) {
             ledger.batches.retain(|batch| batch.next <= end);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_without_a_committed_batch_is_found() {
+    fn an_isr_member_that_lacks_a_committed_batch_is_detected() {
         let expected = [batch(0, 1), batch(1, 2)];
         let mut committed = Committed::default();
         let mut violations = Vec::new();

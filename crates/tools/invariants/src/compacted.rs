@@ -1,4 +1,5 @@
-//! Checks for compacted replicas that do not depend on which records each cleaner has removed.
+//! Checks for compacted replicas. They hold regardless of which records each replica's log cleaner
+//! has removed.
 //!
 //! Replicas compact independently, so their batches differ. They must still agree on every record
 //! that both have, and on the latest value of every key.
@@ -29,7 +30,8 @@ pub struct RecordFacts {
 /// Appends the records of whole batches to `into`, without transaction markers.
 ///
 /// # Errors
-/// A batch is truncated or cannot be decoded. The records of the batches before it have been appended.
+/// A batch is truncated or cannot be decoded. The records of the batches before it have been
+/// appended.
 pub fn record_facts(bytes: &[u8], into: &mut Vec<RecordFacts>) -> Result<(), BatchError> {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     for batch in batches(bytes) {
@@ -89,9 +91,8 @@ impl CommittedRecords {
     }
 }
 
-/// Like [`crate::check_batches`], for a compacted log: offsets (guarantee `crash-recovery`) and
-/// leader epochs (guarantee `log-matching`) never decrease, and a producer's sequence gap is no
-/// larger than the offset gap (guarantee `idempotent-writes`).
+/// Like [`crate::check_batches`], for a compacted log: offsets and leader epochs never decrease,
+/// and a gap in a producer's sequence numbers is no larger than the gap in the offsets.
 pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     let mut report =
         |id, message| violations.push(Violation::new(id, format!("{}: {message}", replica.at())));
@@ -125,11 +126,12 @@ pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<
     }
 }
 
-/// Compares two compacted replicas from offset `floor` up to the lower last stable offset: batch
-/// headers (guarantee `log-matching`), records (guarantee `compaction-keeps-latest`), and the
-/// latest record of each key (guarantees `compaction-keeps-latest`, `deleted-keys-stay-deleted`).
+/// Compares two compacted replicas, from offset `floor` up to the lower of their last stable
+/// offsets. They must agree on batch headers, on the records that both have, and on the latest
+/// record of each key.
 ///
-/// Pass each replica with its [`CommittedRecords`] from `floor` to its log end offset.
+/// Pass each replica with the result of [`CommittedRecords`] for its log from `floor` to its log
+/// end offset.
 pub fn check_compacted_pair(
     pair: [(&ReplicaFacts<'_>, &[RecordFacts]); 2],
     floor: i64,
@@ -177,7 +179,9 @@ pub fn check_compacted_pair(
     for [x, y] in latest.into_values().filter(|[x, y]| x != y) {
         let newest = x.into_iter().chain(y).max_by_key(|record| record.offset);
         match newest.filter(|newest| newest.offset < common.end) {
-            // Once the tombstone is gone, a resurrected value cannot be told apart from a lost one.
+            // The newest record of the key is a value that only one replica has. The other replica
+            // has lost it, or this replica has resurrected it; without the tombstone that cannot be
+            // told apart.
             Some(newest) if !newest.is_tombstone => {
                 return report("compaction-keeps-latest", &x, &y);
             }
@@ -255,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn sequence_gap_must_fit_in_the_offset_gap() {
+    fn a_sequence_gap_in_a_compacted_log_must_not_exceed_the_offset_gap() {
         let check = |second| {
             first_id(|violations| {
                 check_compacted_batches(&replica(&[batch(0, 2, 0), second]), violations)
@@ -270,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn compacted_batch_keeps_its_header() {
+    fn a_compacted_batch_must_have_the_same_header_on_every_replica() {
         let ours = [batch(0, 1, 0), batch(2, 1, 2)];
         let check = |theirs| {
             first_id(|violations| {

@@ -1,8 +1,8 @@
 //! Cluster invariants as functions over plain snapshots.
 //!
-//! The invariants are listed in `docs/reference/reliability.md`, and each [`Violation`] carries the
-//! id of one. The simulator checks them after every event, and `ottla cluster debug-check` checks a
-//! live cluster.
+//! The invariants are the guarantees listed in `docs/reference/reliability.md`, and each
+//! [`Violation`] names the guarantee that it breaks. The simulator checks them after every event,
+//! and `ottla cluster debug-check` checks them on a live cluster.
 //!
 //! * [`check_replica`]: a single replica (guarantees `log-matching`, `idempotent-writes`,
 //!   `monotonic-offsets`, `crash-recovery`).
@@ -35,7 +35,7 @@ pub use watch::Watch;
 /// An observed state that breaks an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The invariant's id in `docs/reference/reliability.md`.
+    /// The name of the broken guarantee in `docs/reference/reliability.md`, such as `log-matching`.
     pub id: &'static str,
     /// A description of the violation, with the values involved.
     pub what: String,

@@ -32,6 +32,7 @@ impl ReplicaFacts<'_> {
     }
 }
 
+/// Runs all checks of a single replica: [`check_marks`] and [`check_batches`].
 pub fn check_replica(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     check_marks(replica, violations);
     check_batches(replica, violations);
@@ -105,24 +106,26 @@ fn scanned_epochs(batches: &[BatchFacts]) -> Vec<(i32, i64)> {
 
 fn check_epochs(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     let listed = replica.epochs;
-    let rises = listed
+    let is_cache_sorted = listed
         .windows(2)
         .all(|pair| pair[0].0 < pair[1].0 && pair[0].1 <= pair[1].1);
     let scanned = scanned_epochs(replica.batches);
-    let rising = scanned.windows(2).all(|pair| pair[0].0 < pair[1].0);
-    // The epoch cache may have entries without batches: one at the end, and those of deleted
-    // records.
+    let are_batches_sorted = scanned.windows(2).all(|pair| pair[0].0 < pair[1].0);
+    // The epoch cache may have entries without batches: the newest epoch, if it has no records yet,
+    // and epochs whose records were deleted.
     let with_batches = |(epoch, start): &&(i32, i64)| {
         *start < replica.log_end && scanned.iter().any(|(scanned, _)| scanned == epoch)
     };
     let kept: Vec<i32> = listed.iter().filter(with_batches).map(|e| e.0).collect();
-    let same = kept.iter().eq(scanned.iter().map(|(epoch, _)| epoch));
-    let starts = listed.iter().all(|(epoch, start)| {
+    let has_same_epochs = kept.iter().eq(scanned.iter().map(|(epoch, _)| epoch));
+    let has_same_starts = listed.iter().all(|(epoch, start)| {
         let first = scanned.iter().find(|(scanned, _)| scanned == epoch);
         first.is_none_or(|(_, base)| base == start || *start <= replica.log_start)
     });
     let trailing = listed.iter().filter(|e| e.1 >= replica.log_end).count();
-    if !(rises && rising && same && starts) || trailing > 1 {
+    let is_sorted = is_cache_sorted && are_batches_sorted;
+    let matches_batches = has_same_epochs && has_same_starts && trailing <= 1;
+    if !is_sorted || !matches_batches {
         let at = replica.at();
         violations.push(Violation::new(
             "log-matching",
@@ -162,29 +165,21 @@ pub fn check_pair(
     let mut right = other.batches.iter().rev();
     let mut a = left.next();
     let mut b = right.next();
-    let mut joined = false;
+    let mut has_common_batch = false;
     while let (Some(x), Some(y)) = (a, b) {
         if x.next.max(y.next) <= floor {
             return;
         }
-        if x.base > y.base {
-            if joined {
-                report(one, other, x, y, violations);
-                return;
+        if x.base != y.base && !has_common_batch {
+            if x.base > y.base {
+                a = left.next();
+            } else {
+                b = right.next();
             }
-            a = left.next();
             continue;
         }
-        if y.base > x.base {
-            if joined {
-                report(one, other, x, y, violations);
-                return;
-            }
-            b = right.next();
-            continue;
-        }
-        joined |= x.leader_epoch == y.leader_epoch;
-        if joined && x != y {
+        has_common_batch |= x.leader_epoch == y.leader_epoch;
+        if has_common_batch && x != y {
             report(one, other, x, y, violations);
             return;
         }
@@ -288,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn matching_batches_imply_matching_prefixes() {
+    fn replicas_that_share_a_batch_must_agree_on_all_earlier_batches() {
         let check = |one: &[BatchFacts], other: &[BatchFacts]| {
             let mut violations = Vec::new();
             check_pair(&replica(&[], one), &replica(&[], other), 0, &mut violations);

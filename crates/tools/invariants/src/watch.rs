@@ -80,7 +80,8 @@ impl Watch {
                 ));
             }
         };
-        // An empty follower adopts the leader's log start offset, even a lower one.
+        // A follower with an empty log adopts the leader's log start offset, even if that is lower
+        // than its own.
         let may_reset = before.log_start == before.log_end && !now.leads;
         if !may_reset {
             check_monotonic(
@@ -90,14 +91,13 @@ impl Watch {
                 now.log_start,
             );
         }
-        let epochs = (before.leader_epoch, now.leader_epoch);
         check_monotonic(
             "epoch-fencing",
             "leader epoch",
-            epochs.0.into(),
-            epochs.1.into(),
+            before.leader_epoch.into(),
+            now.leader_epoch.into(),
         );
-        if before.leads && now.leads && epochs.0 == epochs.1 {
+        if before.leads && now.leads && before.leader_epoch == now.leader_epoch {
             let from = before.high_watermark;
             let to = now.high_watermark;
             check_monotonic("monotonic-offsets", "high watermark", from, to);
@@ -141,7 +141,8 @@ impl Watch {
         self.seen.retain(|(host, _), _| *host != broker);
     }
 
-    /// Discards the history of a deleted replica, so that a recreated one starts fresh.
+    /// Discards the history of a deleted replica, so that a recreated replica is not compared with
+    /// it.
     pub fn forget_replica(&mut self, broker: BrokerId, partition: PartitionId) {
         self.seen.remove(&(broker, partition));
     }

@@ -13,7 +13,7 @@ use crate::{
 
 /// The minimum percentage of operations that must succeed.
 const OK_PERCENT: u64 = 60;
-/// The minimum number of operations that must overlap a fault.
+/// The minimum number of operations that must be in flight during a fault.
 const IN_FAULTS: u64 = 100;
 
 /// Coverage statistics of a test run.

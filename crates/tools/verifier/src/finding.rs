@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::Serialize;
 
-/// The number of findings kept in full per rule and subject; further ones are only counted.
+/// The number of findings kept in full per rule and subject. Further findings are only counted.
 const KEPT: usize = 4;
 
 macro_rules! rules {

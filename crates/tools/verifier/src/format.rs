@@ -11,11 +11,11 @@
 //!
 //! # Events
 //!
-//! `time` is in nanoseconds on a monotonic clock shared by all writers, and never decreases within a
-//! `process`. A request has two lines: `invoke`, then `ok` (took effect), `fail` (definitely did not)
-//! or `info` (unknown; use this when in doubt). The lines are paired by `process`, `op` and `id`, so
-//! a process may have several operations in flight. One that never completes counts as `info`. Every
-//! other event is a single line of kind `info` without an `id`.
+//! `time` is in nanoseconds on a monotonic clock shared by all writers, and never decreases within
+//! a `process`. A request has two lines: `invoke`, then `ok` (took effect), `fail` (definitely did
+//! not) or `info` (unknown; use this when in doubt). The lines are paired by `process`, `op` and
+//! `id`, so a process may have several operations in flight. One that never completes counts as
+//! `info`. Every other event is a single line of kind `info` without an `id`.
 //!
 //! | op | invoke | ok | fail, info |
 //! |---|---|---|---|
@@ -66,8 +66,8 @@
 //!   `commit-transaction`, `abort-transaction` or `crash-client`. Each records its own response.
 //! * A transaction counts as aborted unless its commit is invoked. All retries of the commit are
 //!   one operation, and the abort that follows a failed commit is not recorded.
-//! * Polls use `read_committed`, and `committed-offset` uses `require_stable`. The final read starts
-//!   when no transaction is open.
+//! * Polls use `read_committed`, and `committed-offset` uses `require_stable`. The final read
+//!   starts when no transaction is open.
 //! * For each entry of the header's `copies`, input values are unique within their topic. An output
 //!   value is the input value, `@`, and a suffix that is unique to the transaction.
 

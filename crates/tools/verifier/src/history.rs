@@ -68,7 +68,8 @@ pub struct History {
     pub(crate) ownership: Vec<Ownership>,
     pub(crate) faults: Vec<FaultMark>,
     pub(crate) transactions: Vec<Transaction>,
-    /// The transaction index of each operation in a transaction, unless it failed by itself.
+    /// For each operation in a transaction, the index of that transaction. Operations that failed
+    /// on their own are omitted.
     pub(crate) transaction_of: HashMap<u32, u32>,
     pub(crate) events: BTreeMap<EventName, u64>,
     /// The error message of each failed operation, as an id in `texts`.
@@ -79,7 +80,7 @@ pub struct History {
     /// group.
     reads_of: Vec<u32>,
     read_starts: Vec<u32>,
-    /// Sends of unknown outcome whose records were read.
+    /// The sends with an unknown outcome of which a consumer has read a record, by operation index.
     seen: HashMap<u32, Seen>,
 }
 

@@ -7,7 +7,8 @@ use std::{
 
 use crate::format::{FormatError, Header, Kind, Line, Op};
 
-/// Writes lines to `out`, each with one `write`: several processes may append to one file.
+/// Writes the lines of a history to `out`. Each line is written with a single call, so that several
+/// processes can append to one file.
 ///
 /// The caller supplies the time, which must not decrease within a process.
 ///
@@ -63,8 +64,8 @@ impl<W: Write> Recorder<W> {
     /// Records the start of an operation, setting the line's `kind` and `id`.
     ///
     /// # Errors
-    /// `InvalidInput` if the fields do not fit the operation; nothing is written then. Any other error
-    /// comes from the writer, and the line may be partly written.
+    /// `InvalidInput` if the fields do not fit the operation; nothing is written then. Any other
+    /// error comes from the writer, and the line may be partly written.
     pub fn invoke(&mut self, line: &Line<'_>) -> io::Result<OperationId> {
         let id = self.next_id;
         self.line(Line {
@@ -80,8 +81,8 @@ impl<W: Write> Recorder<W> {
     /// invocation.
     ///
     /// # Errors
-    /// `InvalidInput` if the fields do not fit the operation; nothing is written then. Any other error
-    /// comes from the writer, and the line may be partly written.
+    /// `InvalidInput` if the fields do not fit the operation; nothing is written then. Any other
+    /// error comes from the writer, and the line may be partly written.
     pub fn complete(&mut self, id: OperationId, kind: Kind, line: &Line<'_>) -> io::Result<()> {
         self.line(Line {
             kind,
@@ -93,8 +94,8 @@ impl<W: Write> Recorder<W> {
     /// Records a single-line event, such as a fault or a seek.
     ///
     /// # Errors
-    /// `InvalidInput` if the fields do not fit the operation; nothing is written then. Any other error
-    /// comes from the writer, and the line may be partly written.
+    /// `InvalidInput` if the fields do not fit the operation; nothing is written then. Any other
+    /// error comes from the writer, and the line may be partly written.
     pub fn note(&mut self, line: &Line<'_>) -> io::Result<()> {
         self.line(Line {
             kind: Kind::Info,

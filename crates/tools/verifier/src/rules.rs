@@ -1,7 +1,8 @@
 //! The verifier's rules and the order in which they run.
 //!
 //! Most rules check one partition's log at a time, which bounds their memory. The others check the
-//! whole history of each consumer, group or resource.
+//! whole history of each consumer, group or resource. The header of each module names the rules
+//! that it checks.
 
 mod aborted;
 mod admin;
@@ -28,29 +29,29 @@ type LogRule = fn(&Log<'_>, &mut Findings);
 type HistoryRule = fn(&History, &ObservedOffsets, &mut Findings);
 
 const LOG_RULES: &[LogRule] = &[
-    offsets::check, // `inconsistent-offset`, `duplicate-record`, `acked-at-other-offset`
-    lost::check,    // `lost-write`
-    final_read::check, // `missing-from-final-read`, `offset-gap` at the ends of a final read
-    aborted::check, // `aborted-or-phantom-read`
-    send_order::check, // `reordered-within-send`, `reordered-sends`
-    epochs::check,  // `leader-epochs-out-of-order`
-    keys::check,    // `latest-value-lost`, `deleted-key-came-back`
+    offsets::check,
+    lost::check,
+    final_read::check,
+    aborted::check,
+    send_order::check,
+    epochs::check,
+    keys::check,
 ];
 
 const HISTORY_RULES: &[HistoryRule] = &[
-    polls::check, // `skip-within-poll`, `rewind-within-poll`, `skip-between-polls`, `rewind-between-polls`, `offset-gap`
-    log_end::check, // `log-end-went-back`
-    commits::check, // `committed-offset-went-back`
-    owners::check, // `two-owners`
-    admin::check, // `admin-not-linearizable`
-    lag::check,   // `lag-remains`
-    transactions::check, // `read-own-write`, `interleaved-transaction`, `write-cycle`, `read-cycle`, `read-before-commit`, `torn-transaction`
-    copies::check,       // `not-exactly-once`
-    shares::check,       // `two-locks`, `finished-record-redelivered`, `record-never-finished`
+    polls::check,
+    log_end::check,
+    commits::check,
+    owners::check,
+    admin::check,
+    lag::check,
+    transactions::check,
+    copies::check,
+    shares::check,
 ];
 
-/// The sorted observed offsets of every partition. For a compacted partition, only those that
-/// compaction cannot have removed.
+/// The sorted offsets that clients observed in each partition. For a compacted partition, only the
+/// offsets that compaction cannot have removed.
 pub(crate) struct ObservedOffsets {
     offsets: Vec<Vec<u64>>,
 }
@@ -88,7 +89,7 @@ pub(crate) fn check(history: &History, findings: &mut Findings) {
         known
             .offsets
             .push(if history.topics.settings(partition).compacted {
-                keys::retained_offsets(&log)
+                keys::surviving_offsets(&log)
             } else {
                 log.offsets
             });

@@ -29,7 +29,7 @@ fn golden(name: &str) -> String {
 }
 
 #[test]
-fn the_exit_code_is_the_verdict() {
+fn the_exit_code_reports_the_verdict() {
     for (name, code) in [
         ("committed-offset-went-back-near.jsonl", 0),
         ("committed-offset-went-back-fires.jsonl", 1),

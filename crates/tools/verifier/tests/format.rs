@@ -1,5 +1,6 @@
 //! Tests that the history writers and the parser agree. `golden/format/every-op.jsonl` has every
-//! kind of line; both the Rust recorder and `tests/harness/selftest/test_history.py` must reproduce it.
+//! kind of line; both the Rust recorder and `tests/harness/selftest/test_history.py` must reproduce
+//! it.
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
@@ -60,7 +61,7 @@ fn send(
 }
 
 #[test]
-fn the_recorder_writes_what_the_reader_reads() {
+fn the_recorder_writes_every_kind_of_line_as_the_parser_reads_it() {
     let mut header = Header::new("every op");
     header.faults = vec!["cut".into()];
     header.wanted = vec![EventName::LeaderChange];

@@ -97,7 +97,7 @@ fn violations_are_detected_and_near_misses_are_valid() {
 }
 
 #[test]
-fn every_rule_has_all_golden_kinds_and_can_be_disabled_alone() {
+fn every_rule_has_a_violation_a_near_miss_and_an_unknown_outcome_and_can_be_disabled() {
     let names = names();
     for rule in RuleId::ALL {
         let of_rule = || names.iter().filter(|name| rule_of(name) == Some(*rule));

@@ -54,14 +54,14 @@ proptest! {
     }
 
     #[test]
-    fn a_reference_log_shows_no_anomaly(script in script()) {
+    fn a_history_from_a_correct_log_has_no_anomaly(script in script()) {
         let verdict = verify_lines(&World::play(&script).lines);
         prop_assert!(verdict.groups.is_empty(), "{}", text(&verdict));
         prop_assert!(verdict.unproven.is_empty(), "{}", text(&verdict));
     }
 
     #[test]
-    fn each_edit_triggers_exactly_the_expected_rules(
+    fn each_corrupting_edit_of_a_history_triggers_exactly_the_expected_rules(
         script in script(),
         edit in 0..EDITS.len(),
         pick in any::<usize>(),
@@ -77,7 +77,7 @@ proptest! {
 }
 
 #[test]
-fn every_edit_is_possible_and_the_edits_reach_every_rule() {
+fn every_corrupting_edit_applies_to_some_history_and_every_rule_is_triggered() {
     let mut seen = BTreeSet::new();
     for (name, edit) in EDITS {
         let mut times = 0;

@@ -120,8 +120,8 @@ impl Line<'_> {
     /// records.
     ///
     /// # Errors
-    /// The kind or the presence of an id does not fit the operation, a required field is missing, or a
-    /// field is not allowed. The error names `line` and the field.
+    /// The kind or the presence of an id does not fit the operation, a required field is missing,
+    /// or a field is not allowed. The error names `line` and the field.
     pub fn stage(&self, line: u64) -> Result<Stage, FormatError> {
         let kind = self.kind;
         let op = self.op;

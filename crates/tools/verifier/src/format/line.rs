@@ -105,7 +105,7 @@ words! {
     /// Whether a history line starts an operation or reports its outcome.
     #[derive(Default)]
     Kind {
-        /// The line records the start of the operation or fault.
+        /// The line records the start of an operation.
         Invoke = "invoke",
         /// The operation succeeded.
         Ok = "ok",
@@ -125,7 +125,8 @@ words! {
         Send = "send",
         /// A consumer polls for records.
         Poll = "poll",
-        /// A share consumer acquires the records in `partitions`. The fetch follows the invocation.
+        /// A share consumer acquires the records in `partitions`. The invocation must be recorded
+        /// before the fetch is sent.
         SharePoll = "share-poll",
         /// A share consumer accepts or rejects the records in `partitions`.
         ShareFinish = "share-finish",
@@ -204,7 +205,7 @@ words! {
 words! {
     /// The phase of an injected fault.
     Phase {
-        /// The line records the start of the operation or fault.
+        /// The fault begins.
         Start = "start",
         /// A probe checks whether the fault is in effect.
         Probe = "probe",

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_line_and_field() {
+    fn a_parse_error_names_the_line_and_the_field() {
         for (text, expected) in [
             ("", "line 7: the whole line: "),
             ("[]", "line 7: the whole line: invalid length"),

@@ -8,7 +8,7 @@ use serde::{
     ser::SerializeTuple,
 };
 
-/// The value of a record: a string, or an integer, which is the same as its decimal digits.
+/// The value of a record: a string or an integer. An integer equals the string of its digits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value<'a>(pub Cow<'a, str>);
 

@@ -19,14 +19,28 @@ pub(super) struct Builder {
     pub(super) open_transactions: HashMap<u32, u32>,
 }
 
-/// The data that an invocation leaves for its completion line.
+/// An operation that has not completed yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Open {
     pub(super) operation: u32,
-    /// The index of the operation's first send or admin call. `committed-offset` stores its group
-    /// id here, and `list-offsets` stores 1 for `latest`.
-    pub(super) first: u32,
-    pub(super) count: u32,
+    pub(super) invocation: Invocation,
+}
+
+/// What a completion line needs to know about its invocation.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Invocation {
+    /// The operation's records are `count` entries of `History::sends`, starting at `first`.
+    Sends {
+        first: u32,
+        count: u32,
+    },
+    /// The operation's index in `History::admin`.
+    Admin(u32),
+    /// The operation's consumer group or share group, as an id in `History::texts`.
+    Group(u32),
+    /// A `list-offsets` operation that asks for the log end offsets.
+    LatestOffsets,
+    Other,
 }
 
 /// The number, time and process of the history line being parsed.
@@ -151,7 +165,7 @@ impl Builder {
         }
         let operation = u32::try_from(self.history.operations.len())
             .map_err(|_| at.error("id", "too many operations"))?;
-        let (first, count) = self.fill_invoke(at, operation, line)?;
+        let invocation = self.fill_invoke(at, operation, line)?;
         if let Some(transaction) = self.open_transactions.get(&at.process) {
             self.history.transaction_of.insert(operation, *transaction);
         }
@@ -168,8 +182,7 @@ impl Builder {
         let id = line.id.unwrap_or_default();
         let open = Open {
             operation,
-            first,
-            count,
+            invocation,
         };
         if self.open.insert((at.process, line.op, id), open).is_some() {
             let message = format!("`{}` {id} of this process is already in flight", line.op);

@@ -4,7 +4,7 @@ use crate::format::{Action, FormatError, Line, Op, Place};
 
 use super::{
     FinalRead, GroupOffset, LogEnd, NO_EPOCH, NO_OFFSET, NO_PARTITION, Outcome, Poll, Read, Step,
-    builder::{Builder, LineContext, Open},
+    builder::{Builder, Invocation, LineContext, Open},
     fill::to_index,
 };
 
@@ -17,22 +17,25 @@ impl Builder {
         line: &Line<'_>,
     ) -> Result<(), FormatError> {
         let places = line.partitions.as_deref().unwrap_or_default();
-        match line.op {
-            Op::Send => self.complete_sends(at, open, outcome, line),
-            Op::Poll => self.complete_poll(at, open, line),
-            Op::CommittedOffset if outcome == Outcome::Ok => {
+        let is_ok = outcome == Outcome::Ok;
+        match (line.op, open.invocation) {
+            (Op::Send, Invocation::Sends { first, count }) => {
+                self.complete_sends(at, first, count, outcome, line)
+            }
+            (Op::Poll, _) => self.complete_poll(at, open, line),
+            (Op::CommittedOffset, Invocation::Group(group)) if is_ok => {
                 for place in places {
                     let partition = self.place(at, "partitions", &place.topic, place.partition)?;
                     self.history.committed.push(GroupOffset {
                         operation: open.operation,
-                        group: open.first,
+                        group,
                         partition,
                         offset: place.offset.unwrap_or(NO_OFFSET),
                     });
                 }
                 Ok(())
             }
-            Op::ListOffsets if outcome == Outcome::Ok && open.first == 1 => {
+            (Op::ListOffsets, Invocation::LatestOffsets) if is_ok => {
                 for (number, place) in places.iter().enumerate() {
                     let Some(offset) = place.offset else {
                         return Err(at.error(format!("partitions[{number}].offset"), "missing"));
@@ -46,39 +49,28 @@ impl Builder {
                 }
                 Ok(())
             }
-            Op::FinalRead => self.complete_final_read(at, open, places),
-            Op::Admin if outcome == Outcome::Ok => self.complete_admin(at, open, line),
-            Op::SharePoll => self.fill_offsets(at, open.operation, line.op, open.first, places),
-            Op::CommitOffset
-            | Op::ShareFinish
-            | Op::CommittedOffset
-            | Op::ListOffsets
-            | Op::Admin
-            | Op::BeginTransaction
-            | Op::CommitTransaction
-            | Op::AbortTransaction
-            | Op::Assign
-            | Op::Subscribe
-            | Op::Seek
-            | Op::CrashClient
-            | Op::Ownership
-            | Op::Fault
-            | Op::Event => Ok(()),
+            (Op::FinalRead, _) => self.complete_final_read(at, open, places),
+            (Op::Admin, Invocation::Admin(index)) if is_ok => self.complete_admin(at, index, line),
+            (Op::SharePoll, Invocation::Group(group)) => {
+                self.fill_offsets(at, open.operation, line.op, group, places)
+            }
+            _ => Ok(()),
         }
     }
 
     fn complete_sends(
         &mut self,
         at: LineContext,
-        open: Open,
+        first: u32,
+        count: u32,
         outcome: Outcome,
         line: &Line<'_>,
     ) -> Result<(), FormatError> {
         let Some(sends) = &line.sends else {
             return Ok(());
         };
-        if sends.len() != open.count as usize {
-            let message = format!("{} records completed, {} sent", sends.len(), open.count);
+        if sends.len() != count as usize {
+            let message = format!("{} records completed, {count} sent", sends.len());
             return Err(at.error("sends", message));
         }
         for (number, reported) in sends.iter().enumerate() {
@@ -88,7 +80,7 @@ impl Builder {
             let reported_partition = reported
                 .partition
                 .map(|partition| self.history.topics.partition(topic, partition));
-            let send = &mut self.history.sends[open.first as usize + number];
+            let send = &mut self.history.sends[first as usize + number];
             if value != Some(send.value) || topic != send.topic {
                 return Err(at.error(field("value"), "is not the record that was sent"));
             }
@@ -142,10 +134,10 @@ impl Builder {
     fn complete_admin(
         &mut self,
         at: LineContext,
-        open: Open,
+        index: u32,
         line: &Line<'_>,
     ) -> Result<(), FormatError> {
-        let is_describe = self.history.admin[open.first as usize].action == Action::Describe;
+        let is_describe = self.history.admin[index as usize].action == Action::Describe;
         if !is_describe {
             let reported = [
                 ("exists", line.exists.is_some()),
@@ -160,7 +152,7 @@ impl Builder {
             return Err(at.error("exists", "missing: `describe` requires it"));
         };
         let configs = self.configs(at, line)?;
-        let call = &mut self.history.admin[open.first as usize];
+        let call = &mut self.history.admin[index as usize];
         call.exists = Some(exists);
         call.configs = configs;
         Ok(())

@@ -4,18 +4,17 @@ use crate::format::{Action, FormatError, Line, Op, Phase, Place};
 
 use super::{
     AdminCall, Configs, FaultMark, GroupOffset, NO_EPOCH, NO_OFFSET, NO_PARTITION, Ownership, Send,
-    builder::{Builder, LineContext},
+    builder::{Builder, Invocation, LineContext},
 };
 
 impl Builder {
-    /// Stores an invocation's data and returns the `first` and `count` values that its completion
-    /// needs.
+    /// Stores an invocation's data and returns what its completion line needs to know.
     pub(super) fn fill_invoke(
         &mut self,
         at: LineContext,
         operation: u32,
         line: &Line<'_>,
-    ) -> Result<(u32, u32), FormatError> {
+    ) -> Result<Invocation, FormatError> {
         let places = line.partitions.as_deref().unwrap_or_default();
         match line.op {
             Op::Send => self.fill_sends(at, operation, line),
@@ -24,12 +23,17 @@ impl Builder {
                 if line.op != Op::CommittedOffset {
                     self.fill_offsets(at, operation, line.op, group, places)?;
                 }
-                Ok((group, 0))
+                Ok(Invocation::Group(group))
             }
-            Op::ListOffsets => Ok((u32::from(line.spec == Some(crate::format::Spec::Latest)), 0)),
+            Op::ListOffsets if line.spec == Some(crate::format::Spec::Latest) => {
+                Ok(Invocation::LatestOffsets)
+            }
             Op::Admin => self.fill_admin(at, operation, line),
-            Op::CommitTransaction => self.end_transaction(at, Some(operation)).map(|()| (0, 0)),
-            Op::Poll
+            Op::CommitTransaction => self
+                .end_transaction(at, Some(operation))
+                .map(|()| Invocation::Other),
+            Op::ListOffsets
+            | Op::Poll
             | Op::FinalRead
             | Op::BeginTransaction
             | Op::AbortTransaction
@@ -39,7 +43,7 @@ impl Builder {
             | Op::CrashClient
             | Op::Ownership
             | Op::Fault
-            | Op::Event => Ok((0, 0)),
+            | Op::Event => Ok(Invocation::Other),
         }
     }
 
@@ -48,7 +52,7 @@ impl Builder {
         at: LineContext,
         operation: u32,
         line: &Line<'_>,
-    ) -> Result<(u32, u32), FormatError> {
+    ) -> Result<Invocation, FormatError> {
         let first = to_index(at, "sends", self.history.sends.len())?;
         let sends = line.sends.as_deref().unwrap_or_default();
         if sends.is_empty() {
@@ -86,7 +90,8 @@ impl Builder {
                 epoch: NO_EPOCH,
             });
         }
-        Ok((first, to_index(at, "sends", sends.len())?))
+        let count = to_index(at, "sends", sends.len())?;
+        Ok(Invocation::Sends { first, count })
     }
 
     /// Stores the offsets of a commit or of a share group operation.
@@ -123,8 +128,8 @@ impl Builder {
         at: LineContext,
         operation: u32,
         line: &Line<'_>,
-    ) -> Result<(u32, u32), FormatError> {
-        let first = to_index(at, "op", self.history.admin.len())?;
+    ) -> Result<Invocation, FormatError> {
+        let index = to_index(at, "op", self.history.admin.len())?;
         let name = self.text(at, "name", line.name.as_deref().unwrap_or_default())?;
         let action = line.action.unwrap_or(Action::Describe);
         if action == Action::Configure && line.configs.is_none() {
@@ -141,7 +146,7 @@ impl Builder {
             configs,
             exists: None,
         });
-        Ok((first, 1))
+        Ok(Invocation::Admin(index))
     }
 
     pub(super) fn configs(

@@ -114,7 +114,8 @@ fn find_seen(history: &mut History) {
     history.seen = seen;
 }
 
-/// Limits the outcome of each transactional write to the outcome of its transaction.
+/// Applies each transaction's outcome to its writes: a write counts as successful only if the
+/// transaction's commit succeeded too.
 pub(super) fn apply_outcomes(history: &mut History) {
     let aborted = history.texts.intern("its transaction did not commit");
     history.transaction_of.retain(|index, transaction| {

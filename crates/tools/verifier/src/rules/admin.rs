@@ -34,7 +34,8 @@ pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findi
             Found::Order => {}
             Found::None => findings.anomaly(RuleId::AdminNotLinearizable, name, || explain(history, &calls)),
             Found::Unknown => findings.unproven.push(format!(
-                "admin-not-linearizable: whether the {} operations on {name} can be put in order is unknown after {} steps",
+                "admin-not-linearizable: whether the {} operations on {name} can be put in order is \
+                 unknown after {} steps",
                 calls.len(),
                 search::STEPS_MAX
             )),
@@ -70,8 +71,8 @@ fn explain(history: &History, calls: &[Call<'_>]) -> Finding {
     }
 }
 
-/// Returns the operations as of time `until`, treating those not yet completed as having an unknown
-/// outcome.
+/// Returns the operations as they were known at time `until`. An operation that had not completed
+/// by then has an unknown outcome.
 fn known_at<'h>(calls: &[Call<'h>], until: u64) -> Vec<Call<'h>> {
     let begun = calls.iter().filter(|call| call.begins_at <= until);
     let known = begun.filter_map(|call| {

@@ -59,21 +59,21 @@ fn check_one(
     let mut completed = by_completion.into_iter().peekable();
     // Track the acknowledged commits that no other commit has definitely superseded.
     let mut latest_begin = 0;
-    let mut standing: Vec<&GroupOffset> = Vec::new();
+    let mut current: Vec<&GroupOffset> = Vec::new();
     for read in reads {
         let requested_at = at(read).invoked_at;
         while let Some(commit) = completed.next_if(|commit| at(commit).completed_at < requested_at)
         {
             latest_begin = latest_begin.max(at(commit).invoked_at);
-            standing.retain(|other| at(other).completed_at >= latest_begin);
+            current.retain(|other| at(other).completed_at >= latest_begin);
             if at(commit).completed_at >= latest_begin {
-                standing.push(commit);
+                current.push(commit);
             }
         }
         // A missing offset counts as lower than any committed offset.
         let is_lower =
             |commit: &&&GroupOffset| read.offset == NO_OFFSET || read.offset < commit.offset;
-        let Some(higher) = standing.iter().find(is_lower) else {
+        let Some(higher) = current.iter().find(is_lower) else {
             continue;
         };
         let explains = |commit: &&GroupOffset| {

@@ -10,8 +10,8 @@ use crate::{
 pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
     let history = log.history;
     let mut highest: Option<&Entry> = None;
-    // Check only reads: a poll reports the batch's epoch, whereas a send reports the responding
-    // leader's.
+    // Check only reads: a poll reports the epoch of the stored batch, whereas a send reports the
+    // epoch of the leader that responded.
     let read = |entry: &&Entry| matches!(entry.source, Source::Read(_));
     for entry in log
         .entries

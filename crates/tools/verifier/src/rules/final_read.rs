@@ -1,5 +1,5 @@
 //! `missing-from-final-read`: the final read contains every record that was acknowledged or read
-//! earlier. `offset-gap`: it has no offset gap at its start or end.
+//! earlier. `offset-gap`: the final read has no offset gap at its start or end.
 //!
 //! Without a completed final read, unread records are reported but are not anomalies.
 
@@ -124,16 +124,12 @@ fn ends(log: &Log<'_>, last: &FinalRead, findings: &mut Findings) {
     let history = log.history;
     let mut reads = log.entries.iter().filter_map(|entry| log.read(entry));
     let first = reads.find(|read| is_part(log, last, read));
-    let final_one = log.entries.iter().rev().filter_map(|entry| log.read(entry));
-    let final_one = final_one.into_iter().find(|read| is_part(log, last, read));
-    let holes = match (first, final_one) {
-        (Some(first), Some(final_one)) => vec![
+    let newest = log.entries.iter().rev().filter_map(|entry| log.read(entry));
+    let newest = newest.into_iter().find(|read| is_part(log, last, read));
+    let holes = match (first, newest) {
+        (Some(first), Some(newest)) => vec![
             (last.start, first.offset, Some(first)),
-            (
-                final_one.offset.saturating_add(1),
-                last.end,
-                Some(final_one),
-            ),
+            (newest.offset.saturating_add(1), last.end, Some(newest)),
         ],
         _ => vec![(last.start, last.end, None)],
     };

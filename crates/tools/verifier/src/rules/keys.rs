@@ -41,7 +41,7 @@ fn keys<'l>(log: &'l Log<'_>) -> BTreeMap<u32, Key<'l>> {
 }
 
 /// Returns the sorted offsets that compaction cannot have removed.
-pub(super) fn retained_offsets(log: &Log<'_>) -> Vec<u64> {
+pub(super) fn surviving_offsets(log: &Log<'_>) -> Vec<u64> {
     let latest = keys(log)
         .into_values()
         .filter(|key| !key.has_unplaced)
@@ -85,7 +85,11 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         if send.is_tombstone {
             if let Some((old, _)) = read.filter(|(_, send)| !send.is_tombstone) {
                 findings.anomaly(RuleId::DeletedKeyCameBack, log.label(), || Finding {
-                    summary: format!("key {name:?} was deleted at offset {offset}, and the final read leaves it at {}", history.value_name(old.value)),
+                    summary: format!(
+                        "key {name:?} was deleted at offset {offset}, and the final read leaves \
+                         it at {}",
+                        history.value_name(old.value)
+                    ),
                     witness: vec![history.entry_witness(latest), history.entry_witness(old)],
                 });
             }

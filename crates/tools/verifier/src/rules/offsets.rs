@@ -38,8 +38,8 @@ fn inconsistent(log: &Log<'_>, findings: &mut Findings) {
     }
 }
 
-/// Checks for a value at several offsets. Duplicates from a non-idempotent producer are only
-/// reported.
+/// Checks for a value that appears at several offsets. A duplicate from a non-idempotent producer
+/// is reported, but is not an anomaly.
 fn duplicate(log: &Log<'_>, group: ValueGroup<'_>, findings: &mut Findings) {
     let history = log.history;
     let (Some(first), Some(last)) = (group.entries.first(), group.entries.last()) else {

@@ -25,10 +25,22 @@ struct Tenure {
 
 /// An event that starts, extends or ends a member's ownership of partitions.
 enum Event<'h> {
-    Change(Change, &'h [u32], u32),
+    Change {
+        change: Change,
+        partitions: &'h [u32],
+        group: u32,
+    },
     /// An acknowledged offset commit for this group and partition, which proves ownership.
     Proof(u32, u32),
     Crash,
+}
+
+/// An [`Event`] with its time, its history line and the member's process.
+struct TimedEvent<'h> {
+    time: u64,
+    line: u32,
+    process: u32,
+    event: Event<'h>,
 }
 
 pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findings) {
@@ -37,7 +49,8 @@ pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findi
     }
     for ((group, partition), mut tenures) in tenures(history) {
         tenures.sort_by_key(|tenure| (tenure.since, tenure.until));
-        // Track the ownership interval that ends last, and one that belongs to a different member.
+        // `latest` is the ownership interval that ends last so far, and `other` is an interval of a
+        // different member.
         let mut latest: Option<Tenure> = None;
         let mut other: Option<Tenure> = None;
         for tenure in tenures {
@@ -69,9 +82,19 @@ pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findi
 fn tenures(history: &History) -> BTreeMap<(u32, u32), Vec<Tenure>> {
     let mut open: HashMap<(u32, u32, u32), Tenure> = HashMap::new();
     let mut all: BTreeMap<(u32, u32), Vec<Tenure>> = BTreeMap::new();
-    for (time, line, process, event) in events(history) {
+    for TimedEvent {
+        time,
+        line,
+        process,
+        event,
+    } in events(history)
+    {
         match event {
-            Event::Change(Change::Assigned, partitions, group) => {
+            Event::Change {
+                change: Change::Assigned,
+                partitions,
+                group,
+            } => {
                 for partition in partitions {
                     open.entry((process, group, *partition)).or_insert(Tenure {
                         process,
@@ -82,7 +105,11 @@ fn tenures(history: &History) -> BTreeMap<(u32, u32), Vec<Tenure>> {
                     });
                 }
             }
-            Event::Change(change, partitions, group) => {
+            Event::Change {
+                change,
+                partitions,
+                group,
+            } => {
                 for partition in partitions {
                     let Some(mut tenure) = open.remove(&(process, group, *partition)) else {
                         continue;
@@ -119,16 +146,19 @@ fn tenures(history: &History) -> BTreeMap<(u32, u32), Vec<Tenure>> {
     all
 }
 
-/// Returns the ownership events as (time, line, process, event), in time order.
-fn events(history: &History) -> Vec<(u64, u32, u32, Event<'_>)> {
-    let mut events: Vec<_> = history
-        .ownership
-        .iter()
-        .map(|own| {
-            let change = Event::Change(own.change, &own.partitions, own.group);
-            (own.time, own.line, own.process, change)
-        })
-        .collect();
+/// Returns the ownership events in time order.
+fn events(history: &History) -> Vec<TimedEvent<'_>> {
+    let changes = history.ownership.iter().map(|own| TimedEvent {
+        time: own.time,
+        line: own.line,
+        process: own.process,
+        event: Event::Change {
+            change: own.change,
+            partitions: &own.partitions,
+            group: own.group,
+        },
+    });
+    let mut events: Vec<_> = changes.collect();
     for commit in history
         .commits
         .iter()
@@ -136,20 +166,24 @@ fn events(history: &History) -> Vec<(u64, u32, u32, Event<'_>)> {
     {
         let operation = history.operation(commit.operation);
         // An acknowledged commit proves group membership at least until the commit's invocation.
-        let proof = Event::Proof(commit.group, commit.partition);
-        events.push((
-            operation.invoked_at,
-            operation.invoked_line,
-            operation.process,
-            proof,
-        ));
+        events.push(TimedEvent {
+            time: operation.invoked_at,
+            line: operation.invoked_line,
+            process: operation.process,
+            event: Event::Proof(commit.group, commit.partition),
+        });
     }
     for control in &history.controls {
         if matches!(control.kind, ControlKind::Crash) {
-            events.push((control.time, control.line, control.process, Event::Crash));
+            events.push(TimedEvent {
+                time: control.time,
+                line: control.line,
+                process: control.process,
+                event: Event::Crash,
+            });
         }
     }
-    events.sort_by_key(|(time, line, _, _)| (*time, *line));
+    events.sort_by_key(|event| (event.time, event.line));
     events
 }
 

@@ -2,8 +2,9 @@
 //! consumer neither skips nor repeats records, within a poll or between polls. `offset-gap`:
 //! consecutive reads have no offset gap.
 //!
-//! A subscribed consumer may not observe every rebalance, so violations between its polls are only
-//! reported. A failed poll may have moved the consumer's position.
+//! A subscribed consumer may not observe every rebalance, so a skip or rewind between its polls is
+//! reported, but is not an anomaly. A failed poll may have moved the consumer's position, so the
+//! next poll is not compared with earlier polls.
 
 use std::collections::HashMap;
 

@@ -1,7 +1,7 @@
 //! `reordered-within-send`, `reordered-sends`: a producer's records appear in the log in send
 //! order, within one send and across sends.
 //!
-//! A non-idempotent producer's retries may be reordered, which is only reported.
+//! A non-idempotent producer's retries may be reordered. That is reported, but is not an anomaly.
 
 use std::collections::HashMap;
 

@@ -1,6 +1,6 @@
 //! `two-locks`, `finished-record-redelivered`, `record-never-finished`: a share group locks a
-//! record for one member at a time, does not deliver it after it was finished, and finishes every
-//! record.
+//! record for one member at a time, does not deliver a record again after it was finished (accepted
+//! or rejected), and eventually finishes every record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ use crate::{
     history::{History, NO_OFFSET, Outcome},
 };
 
-/// The operations that delivered one record to one group, and those that may have finished it.
+/// The polls that delivered one record to one share group, and the operations that may have
+/// finished (accepted or rejected) the record.
 #[derive(Default)]
 struct Record {
     polls: Vec<u32>,
@@ -91,7 +92,8 @@ fn conflict(history: &History, record: &Record, index: u32) -> Option<(RuleId, u
     if let Some((poll, _)) = polls().find(|(_, poll)| poll.invoked_at > finish.completed_at) {
         return Some((RuleId::FinishedRecordRedelivered, poll, index));
     }
-    // Finishing a finished record can succeed without a lock.
+    // Acknowledging a record that is already finished can succeed without holding its lock, so an
+    // overlapping second finish proves nothing about locks.
     if record
         .finishes
         .iter()

@@ -2,8 +2,8 @@
 //! commit), `interleaved-transaction` (interleaved writes), `write-cycle` and `read-cycle` (Adya's
 //! dependency cycles G0 and G1c) and `torn-transaction` (torn transactions).
 //!
-//! Kafka lets the writes of concurrent transactions interleave, so `interleaved-transaction` and
-//! any cycle that needs a write-write dependency are only reported (guarantee
+//! Kafka lets the writes of concurrent transactions interleave. So `interleaved-transaction`, and
+//! any cycle that needs a write-write dependency, is reported but is not an anomaly (guarantee
 //! `atomic-transactions`).
 
 mod graph;
@@ -27,13 +27,14 @@ const SHOWN_EDGES_MAX: usize = 8;
 /// Observations from all partitions, by transaction index.
 #[derive(Default)]
 struct Observed {
-    /// Write-write dependencies, each with a send of the earlier and a record of the later writer.
+    /// The write-write dependencies, each with a send of the earlier transaction and a log entry of
+    /// the later transaction as evidence.
     write_write: BTreeMap<Edge, (u32, Entry)>,
     /// Write-read dependencies, each with the send and the read.
     write_read: BTreeMap<Edge, (u32, Entry)>,
-    /// One record of each transaction that a consumer read.
+    /// For each transaction of which a consumer has read something, one such record.
     visible: HashMap<u32, Entry>,
-    /// One send of each transaction that the final read lacks.
+    /// For each transaction of which the final read lacks something, one such send.
     missing: BTreeMap<u32, u32>,
 }
 

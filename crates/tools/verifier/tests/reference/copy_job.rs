@@ -23,7 +23,7 @@ pub(crate) enum Ending {
     ReadMutually,
 }
 
-/// The defective endings, each with the rules that it violates.
+/// The ways in which a defective attempt can end, each with the rules that it violates.
 pub(crate) const DEFECTS: &[(Ending, &[RuleId])] = &[
     (
         Ending::AbortedButVisible,

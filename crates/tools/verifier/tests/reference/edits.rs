@@ -87,8 +87,8 @@ fn count(world: &World, line: usize) -> usize {
         .sum()
 }
 
-/// Returns the (line, record) indexes in the final read that have at least `before` and `after`
-/// neighbours in their poll.
+/// Returns the (line, record) indexes of the records in the final read that have at least `before`
+/// records before them and `after` records after them in their poll.
 fn places(world: &World, before: usize, after: usize) -> Vec<(usize, usize)> {
     let lines = (0..PARTITIONS).flat_map(|partition| polls(world, "reader", partition));
     lines
@@ -249,8 +249,8 @@ fn alter_ack(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
             .iter()
             .any(|record| record.offset == offset)
     });
-    // An acknowledged offset past the log end conflicts with no value, but consumers never reach
-    // it.
+    // Use an acknowledged offset past the log end: no other value has that offset, but consumers
+    // never reach it.
     Some(if is_read {
         &[InconsistentOffset, DuplicateRecord, AckedAtOtherOffset]
     } else {
@@ -396,7 +396,7 @@ fn drop_last_polls(world: &mut World, pick: usize) -> Option<&'static [RuleId]> 
     Some(&[LagRemains])
 }
 
-/// Gives two acknowledged records the same key, and drops the later one from the final read.
+/// Gives two acknowledged records the same key, and drops the later record from the final read.
 fn compact_latest(world: &mut World, pick: usize, tombstone: bool) -> Option<&'static [RuleId]> {
     let acked = acked(&world.lines)
         .into_iter()

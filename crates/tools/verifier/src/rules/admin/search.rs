@@ -113,7 +113,7 @@ impl<'c, 'h> Search<'c, 'h> {
                 let Some((begin, state)) = self.path.pop() else {
                     return Found::None;
                 };
-                self.unlift(begin);
+                self.unplace(begin);
                 self.state = state;
                 at = self.entries[begin].next;
             } else if self.place(at) {
@@ -147,13 +147,13 @@ impl<'c, 'h> Search<'c, 'h> {
         true
     }
 
-    fn unlift(&mut self, begin: usize) {
+    fn unplace(&mut self, begin: usize) {
         let call = self.entries[begin].call;
         self.placed[call / 64] &= !(1 << (call % 64));
         if self.ends[call] != 0 {
-            self.link(self.ends[call]);
+            self.relink(self.ends[call]);
         }
-        self.link(begin);
+        self.relink(begin);
     }
 
     fn unlink(&mut self, place: usize) {
@@ -163,7 +163,7 @@ impl<'c, 'h> Search<'c, 'h> {
     }
 
     /// Undoes the last `unlink`, using the neighbour indexes that the node still holds.
-    fn link(&mut self, place: usize) {
+    fn relink(&mut self, place: usize) {
         let Entry { next, before, .. } = self.entries[place];
         self.entries[before].next = place;
         self.entries[next].before = place;

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn edges_between_and_outside_cycles_are_left_out() {
+    fn only_the_edges_that_lie_on_a_cycle_are_returned() {
         let first = vec![(1, 2), (2, 3), (3, 1)];
         let second = vec![(4, 5), (5, 4)];
         let others = vec![(0, 1), (3, 4), (5, 6), (0, 6)];
