@@ -336,6 +336,11 @@ mod tests {
         let (application, pid) = shell(script).await;
         assert_eq!(application.stop(POLL).await, Ending::Killed);
         let pid: i32 = pid.parse().unwrap();
-        assert!(live_processes().unwrap().iter().all(|process| process.pid != pid));
+        assert!(
+            live_processes()
+                .unwrap()
+                .iter()
+                .all(|process| process.pid != pid)
+        );
     }
 }

@@ -27,7 +27,8 @@ pub(crate) use crate::{fault::Halt, link::Link};
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub id: BrokerId,
-    /// `HOST:PORT` of a client listener that this process can reach. `None` without the broker role.
+    /// `HOST:PORT` of a client listener that this process can reach. `None` without the broker
+    /// role.
     pub address: Option<String>,
     pub is_controller: bool,
 }

@@ -329,8 +329,8 @@ impl Kind {
     /// Parses a target that this kind can hit.
     ///
     /// # Errors
-    /// The text is not a target, or names one that this kind cannot hit. The message is meant for the
-    /// user.
+    /// The text is not a target, or names one that this kind cannot hit. The message is meant for
+    /// the user.
     pub fn target(&self, text: &str) -> Result<Target, String> {
         let name = self.name;
         let target = text.parse()?;

@@ -2,7 +2,8 @@
 //! through the proxy.
 //!
 //! # Invariant
-//! A record's key, value and partition depend only on its number and the nonce, so a baseline gets the same input.
+//! A record's key, value and partition depend only on its number and the nonce, so a baseline gets
+//! the same input.
 
 use std::{
     collections::VecDeque,

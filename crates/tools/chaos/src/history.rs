@@ -1,5 +1,5 @@
-//! What happened in a run: what the proxy saw pass between the clients and the brokers, and when the
-//! instances started and ended.
+//! What happened in a run: what the proxy saw pass between the clients and the brokers, and when
+//! the instances started and ended.
 //!
 //! A response is in the history only if it was written to a client that was still connected.
 

@@ -306,8 +306,8 @@ impl Proxy {
     }
 }
 
-/// Rereads what the clients wrote, and judges each client. The cluster must be healthy, and `config`
-/// must reach its nodes directly.
+/// Rereads what the clients wrote, and judges each client. The cluster must be healthy, and
+/// `config` must reach its nodes directly.
 pub(crate) async fn judge(
     config: &ClientConfig,
     history: Arc<History>,

@@ -1,5 +1,5 @@
-//! The HTML report: one file without external resources. The template escapes all text, and only the
-//! timeline needs its script.
+//! The HTML report: one file without external resources. The template escapes all text, and only
+//! the timeline needs its script.
 
 use askama::Template;
 
@@ -62,7 +62,8 @@ impl Suite<'_> {
     }
 }
 
-/// Renders JUnit XML with a test case for each outcome and its summary. A run without a verdict is an error.
+/// Renders JUnit XML with a test case for each outcome and its summary. A run without a verdict is
+/// an error.
 pub fn junit(runs: &[(Outcome, String)]) -> Result<String> {
     let xml = Suite { runs }.render().context("write the report")?;
     // A client.id may have characters that XML 1.0 forbids (section 2.2).

@@ -28,7 +28,8 @@ const FAULTLESS_MAX: Duration = Duration::from_secs(20);
 /// after the first automatic commit.
 const WARM_UP: Duration = Duration::from_secs(6);
 
-/// Runs `plan` again with subsets of the faults of `failed`, and returns the failed run with the fewest.
+/// Runs `plan` again with subsets of the faults of `failed`, and returns the failed run with the
+/// fewest.
 ///
 /// No run starts after `budget` has elapsed or after an interrupt. A run that cannot start ends the
 /// search.

@@ -31,8 +31,8 @@ pub(crate) fn socket_owner(
     })
 }
 
-/// Looks up one IPv4 connection with sock_diag(7), which not every kernel has. Reading the tables in
-/// `/proc` instead takes about 10 ms of CPU time. The inode is 0 if the socket is closed.
+/// Looks up one IPv4 connection with sock_diag(7), which not every kernel has. Reading the tables
+/// in `/proc` instead takes about 10 ms of CPU time. The inode is 0 if the socket is closed.
 fn query_inode(from: SocketAddr, to: SocketAddr) -> Option<u64> {
     const SOCK_DIAG_BY_FAMILY: [u8; 2] = 20u16.to_ne_bytes();
     const NLM_F_REQUEST: [u8; 2] = 1u16.to_ne_bytes();
@@ -69,7 +69,8 @@ fn query_inode(from: SocketAddr, to: SocketAddr) -> Option<u64> {
     )
     .ok()?;
     rustix::io::write(&socket, &request.concat()).ok()?;
-    // The kernel has queued its response by now: nlmsghdr, then inet_diag_msg, which ends with the inode.
+    // The kernel has queued its response by now: nlmsghdr, then inet_diag_msg, which ends with the
+    // inode.
     let mut response = [0; 88];
     let length = rustix::io::read(&socket, &mut response).ok()?;
     let inode = u32::from_ne_bytes(*response.last_chunk()?);

@@ -113,8 +113,8 @@ fn is_proxied(headers: &HeaderMap) -> bool {
     PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
-/// Rejects cross-site request forgery. Browsers send `Sec-Fetch-Site` to secure origins and `Origin`
-/// with every POST, so a request with neither does not come from a web page.
+/// Rejects cross-site request forgery. Browsers send `Sec-Fetch-Site` to secure origins and
+/// `Origin` with every POST, so a request with neither does not come from a web page.
 #[must_use]
 pub fn is_same_origin(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {

@@ -236,7 +236,7 @@ impl<'a> Candidate<'a> {
     pub(crate) fn into_version(
         self,
         id: Option<i32>,
-number: Option<i32>,
+        number: Option<i32>,
         owner: &Tenant,
         visible: &dyn Fn(&str) -> bool,
     ) -> Result<Version> {

@@ -77,8 +77,8 @@ pub(crate) struct SchemaJson {
 }
 
 impl SchemaJson {
-    /// Returns `serialized` if the schema is a Protobuf descriptor in base64. Such a client may cache
-    /// the schema in the response, and cannot parse `.proto` text.
+    /// Returns `serialized` if the schema is a Protobuf descriptor in base64. Such a client may
+    /// cache the schema in the response, and cannot parse `.proto` text.
     pub(crate) fn text_format(&self) -> Option<&'static str> {
         let text = self.schema.as_deref().filter(|text| !text.is_empty())?;
         let is_base64 = text

@@ -55,7 +55,8 @@ impl State {
         one == other && (is_same_json() || is_same_schema())
     }
 
-    /// Collects the transitive references, dependencies first. `seen` bounds depth and breaks cycles.
+    /// Collects the transitive references, dependencies first. `seen` bounds depth and breaks
+    /// cycles.
     fn collect_references<'a>(
         &'a self,
         subject: &str,

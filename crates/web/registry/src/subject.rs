@@ -1,6 +1,7 @@
 //! Subject names. `:.dev:orders-value` is the subject `orders-value` in the context `.dev`.
 //!
-//! Internally a context is its prefix, such as `:.dev:`, and the default context is the empty string.
+//! Internally a context is its prefix, such as `:.dev:`, and the default context is the empty
+//! string.
 
 use crate::error::{Code, Result};
 

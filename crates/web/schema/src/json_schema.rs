@@ -121,7 +121,7 @@ fn compile(
     patterns: &mut Patterns,
 ) -> Result<Option<Validator<MeteredText>>, SchemaError> {
     // The library needs a `'static` factory for the `pattern` keyword, and its error type cannot
-    // carry a [`SchemaError`]. So the patterns and the error are shared through a mutex.
+    // carry a `SchemaError`. So the patterns and the error are shared through a mutex.
     let shared = Arc::new(Mutex::new((std::mem::take(patterns), None)));
     let factory = Arc::clone(&shared);
     let of_names = PatternOptions::regex()

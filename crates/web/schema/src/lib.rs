@@ -1,8 +1,8 @@
 //! Avro, Protobuf and JSON Schema: parsing, compatibility and payloads.
 //!
 //! Start at [`Schema`]. [`Frame`] splits a record's key or value into a schema id and a payload.
-//! `docs/guide/schema-formats.md` lists the rules, `docs/reference/limits.md` the limits, and ADR
-//! 27 the design.
+//! The design is in ADR 27, the rules are in `docs/guide/schema-formats.md`, and the limits are in
+//! `docs/reference/limits.md`.
 //!
 //! # Invariants
 //! * No I/O: imports and `$ref`s resolve to the given [`Reference`]s or to built-in files.

@@ -47,8 +47,8 @@ pub(crate) struct Protobuf {
 }
 
 impl Protobuf {
-    /// Returns the canonical text and the schema. The schema is always compiled from that text, so a
-    /// descriptor and its `.proto` source give the same result.
+    /// Returns the canonical text and the schema. The schema is always compiled from that text, so
+    /// a descriptor and its `.proto` source give the same result.
     pub(crate) fn parse(
         text: &str,
         references: &[Reference<'_>],
@@ -77,7 +77,8 @@ impl Protobuf {
     pub(crate) fn pool_bytes(&self) -> usize {
         const DECLARATION_BYTES: usize = 2048;
         let pool = self.file.lowered.parent_pool();
-        // Every declaration holds copies of its full name, which repeats that of its parent.
+        // Estimate the memory of the names too: every declaration holds copies of its full name,
+        // which includes its parent's name.
         let scope =
             |name: &str, members: usize| (1 + members) * (DECLARATION_BYTES + 4 * name.len());
         let messages = pool.all_messages();

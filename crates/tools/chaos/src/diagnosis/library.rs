@@ -1,4 +1,5 @@
-//! What differs between client libraries, above all how they spell the settings that findings recommend.
+//! What differs between client libraries, above all how they spell the settings that findings
+//! recommend.
 
 use crate::history::Peer;
 
@@ -89,9 +90,9 @@ const LIBRARIES: [(&str, &Settings); 8] = [
     ("kafkajs", &KAFKAJS),
 ];
 
-/// Returns whether the client's library fails a transaction that has a rejected write, and leaves the
-/// abort and the rewind to the application. Kafka Streams decides that itself, and kafka-python 3.0.12
-/// and aiokafka 0.14.0 commit the rest unless the caller checks each send.
+/// Returns whether the client's library fails a transaction that has a rejected write, and leaves
+/// the abort and the rewind to the application. Kafka Streams decides that itself, and kafka-python
+/// 3.0.12 and aiokafka 0.14.0 commit the rest unless the caller checks each send.
 pub(crate) fn leaves_aborts_to_application(peer: &Peer) -> bool {
     !peer.transactional_ids.is_empty()
         && !peer.id.contains("StreamThread")

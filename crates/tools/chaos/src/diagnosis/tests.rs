@@ -240,7 +240,7 @@ fn records_that_retention_or_compaction_removed_are_unchecked_and_not_lost() {
     run.log.is_compacted = true;
     run.store_with(&batch("d"), |header| {
         header.base_offset = 2;
-header.last_offset_delta = 1;
+        header.last_offset_delta = 1;
     });
     run.store(&["e"]);
     let observed = run.observe();

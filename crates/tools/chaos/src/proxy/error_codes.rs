@@ -8,8 +8,8 @@ use ottla_wire::{
 
 use super::recorder::Pending;
 
-/// Returns whether this is the response to a write or a commit, and has no error. `body` follows the
-/// correlation id.
+/// Returns whether this is the response to a write or a commit, and has no error. `body` follows
+/// the correlation id.
 pub(super) fn is_success(request: &Pending, body: &Bytes) -> bool {
     first_error(request, body) == Some(0)
 }

@@ -1,4 +1,5 @@
-//! Records the events of groups and transactions: joins, assignments, departures and failed commits.
+//! Records the events of groups and transactions: joins, assignments, departures and failed
+//! commits.
 //!
 //! # Invariant
 //! Group and transaction events only explain findings and never cause them, so a message that

@@ -249,7 +249,8 @@ impl Reader<'_> {
                 continue;
             };
             match self.admin.describe_transaction(id).await {
-                // An unknown state, such as Kafka's PrepareEpochFence, may also have markers to come.
+                // An unknown state, such as Kafka's PrepareEpochFence, may also have markers to
+                // come.
                 Ok(known) if known.state.known().is_none_or(TxnState::is_prepared) => continue,
                 Ok(known)
                     if known.state == TxnState::Ongoing

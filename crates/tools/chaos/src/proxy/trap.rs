@@ -2,8 +2,9 @@
 //! the application at the moment when it does most harm.
 //!
 //! # Invariant
-//! A client sees only what a real cluster and network can cause: a request arrives late, or dies with
-//! its machine; a response is lost; a write has an unknown outcome, or is rejected and not stored.
+//! A client sees only what a real cluster and network can cause: a request arrives late, or dies
+//! with its machine; a response is lost; a write has an unknown outcome, or is rejected and not
+//! stored.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,8 @@ pub(crate) enum Trigger {
     Commit(Moment),
     /// Holds back all writes, and triggers on a commit from a process that has a write held back.
     CommitAheadOfWrite,
-    /// Closes the connection in place of one successful response of each API that writes or commits.
+    /// Closes the connection in place of one successful response of each API that writes or
+    /// commits.
     LostAck,
     /// Replaces one successful response of each API that writes or commits with a retriable error.
     RetriableError,
@@ -243,8 +245,8 @@ fn advances(recorder: &Recorder, commit: &OffsetCommitRequest) -> bool {
     })
 }
 
-/// Returns how many bytes of a Produce request follow its first batch, if the request gets a response
-/// and matches `is_transactional`.
+/// Returns how many bytes of a Produce request follow its first batch, if the request gets a
+/// response and matches `is_transactional`.
 fn bytes_after_first_batch(version: i16, body: &Bytes, is_transactional: bool) -> Option<usize> {
     let produce: ProduceRequest = decode_request(version, body.clone()).ok()?;
     if produce.acks == 0 || produce.transactional_id.is_some() != is_transactional {

@@ -33,7 +33,8 @@ pub struct Plan {
     pub is_unsafe: bool,
     pub feeds: Vec<Feed>,
     pub checks: Checks,
-    /// A shell command that runs first, and removes what an earlier run has left outside the cluster.
+    /// A shell command that runs first, and removes what an earlier run has left outside the
+    /// cluster.
     pub reset: Option<String>,
     pub registry: Option<Registry>,
     /// The security protocol with which the application connects. Only nodes that the run starts
@@ -165,7 +166,8 @@ impl Plan {
         self.command.is_none() && !matches!(self.faults, Faults::OnCall)
     }
 
-    /// Returns whether the application runs until it is stopped, so that a restart is normal for it.
+    /// Returns whether the application runs until it is stopped, so that a restart is normal for
+    /// it.
     pub(super) fn is_service(&self) -> bool {
         self.command
             .as_ref()

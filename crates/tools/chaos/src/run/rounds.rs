@@ -51,7 +51,8 @@ pub(super) enum Played {
 
 impl Engine<'_> {
     /// Injects faults until the schedule or the time ends, or something fails. Afterwards no fault
-    /// is in effect. `has_failed` is asked before each round. Returns whether the cluster is healthy.
+    /// is in effect. `has_failed` is asked before each round. Returns whether the cluster is
+    /// healthy.
     pub(super) async fn play(
         &self,
         rounds: Rounds,

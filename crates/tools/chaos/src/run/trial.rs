@@ -157,6 +157,12 @@ impl Trial<'_> {
             return Ok(Work::Unfinished);
         }
         fed.transpose()?;
+        self.finish_work(is_healthy, audits).await
+    }
+
+    /// Lets the application finish its work after the faults, unless it or the cluster has failed.
+    async fn finish_work(&self, is_healthy: bool, audits: &mut [Audit<'_>]) -> Result<Work> {
+        let engine = self.engine;
         let has_ended_early = || {
             engine.has_failed(FindingKind::Crashed)
                 || engine.has_failed(FindingKind::Stuck)

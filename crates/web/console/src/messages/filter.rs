@@ -41,30 +41,37 @@ impl Filter {
 
     pub(super) fn matches(&self, record: &Record<'_>, decoder: &mut Decoder) -> bool {
         let header = self.header.as_ref();
-let field = self.field.as_ref();
-self.times.contains(&record.timestamp)
-&& header.is_none_or(|header| header.matches_header(record))
-&& self.matches_key(record, decoder)
-&& self.matches_text(record, decoder)
-&& field.is_none_or(|field| field.matches_json(&decoder.searchable(record, Part::Value)))
-}
+        let field = self.field.as_ref();
+        self.times.contains(&record.timestamp)
+            && header.is_none_or(|header| header.matches_header(record))
+            && self.matches_key(record, decoder)
+            && self.matches_text(record, decoder)
+            && field
+                .is_none_or(|field| field.matches_json(&decoder.searchable(record, Part::Value)))
+    }
 
-fn matches_key(&self, record: &Record<'_>, decoder: &mut Decoder) -> bool {
-self.key.is_empty() || equals(&decoder.searchable(record, Part::Key), self.key.as_bytes())
-}
+    fn matches_key(&self, record: &Record<'_>, decoder: &mut Decoder) -> bool {
+        self.key.is_empty() || equals(&decoder.searchable(record, Part::Key), self.key.as_bytes())
+    }
 
-fn matches_text(&self, record: &Record<'_>, decoder: &mut Decoder) -> bool {
-let Some(text) = &self.text else {
-return true;
-};
-let contains_escaped = |bytes: &[u8]| {
-escapes::expand(bytes, |_| true).is_some_and(|plain| text.find(&plain).is_some())
-};
-let contains = |bytes: &[u8]| text.find(bytes).is_some() || (self.is_escapable && contains_escaped(bytes));
-contains(&decoder.searchable(record, Part::Value))
-|| contains(&decoder.searchable(record, Part::Key))
-|| record.headers.iter().filter_map(|header| header.value).any(contains)
-}
+    fn matches_text(&self, record: &Record<'_>, decoder: &mut Decoder) -> bool {
+        let Some(text) = &self.text else {
+            return true;
+        };
+        let contains_escaped = |bytes: &[u8]| {
+            escapes::expand(bytes, |_| true).is_some_and(|plain| text.find(&plain).is_some())
+        };
+        let contains = |bytes: &[u8]| {
+            text.find(bytes).is_some() || (self.is_escapable && contains_escaped(bytes))
+        };
+        contains(&decoder.searchable(record, Part::Value))
+            || contains(&decoder.searchable(record, Part::Key))
+            || record
+                .headers
+                .iter()
+                .filter_map(|header| header.value)
+                .any(contains)
+    }
 }
 
 /// Parses the search parameter `parameter`, or returns `None` if it is blank.

@@ -48,8 +48,8 @@ const COLUMNS: &[Column<Row>] = &[
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
     params.allow(&["q", "sort", "order", "page"])?;
     let cx = &cx;
-let image = cx.image();
-let admin = &sources::reader(cx);
+    let image = cx.image();
+    let admin = &sources::reader(cx);
     let brokers: Vec<_> = image
         .live_brokers()
         .map(|broker| broker.broker_id)

@@ -27,7 +27,7 @@ pub(super) fn register(call: &Call<'_>) -> Result<Reply> {
     let json: SchemaJson = call.body(Code::InvalidSchema)?;
     let call = &call.with_default_format(json.text_format());
     let id = json.id.filter(|id| *id > 0);
-let number = json.version.filter(|number| *number > 0);
+    let number = json.version.filter(|number| *number > 0);
     let mut candidate = candidate(call, json)?;
     let is_chosen = |known: &&Version| {
         id.is_none_or(|id| id == known.id) && number.is_none_or(|number| number == known.version)

@@ -70,8 +70,8 @@ impl Reader {
         let end = self.topic.end().await?;
         let timeline = Timeline::new(self.topic.host.restore_id(), end.leader_epoch);
         let is_same_topic = self.state().topic_id == Some(topic_id);
-let is_same_timeline = self.state().timeline == timeline;
-let may_continue = is_same_topic && is_same_timeline && self.state().position <= end.offset;
+        let is_same_timeline = self.state().timeline == timeline;
+        let may_continue = is_same_topic && is_same_timeline && self.state().position <= end.offset;
         if may_continue
             && (*leader_epoch == end.leader_epoch || self.has_last_record(*leader_epoch).await?)
         {

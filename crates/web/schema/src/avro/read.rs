@@ -116,7 +116,8 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
         Ok(())
     }
 
-    /// Reads the items of an array or map. A negative count is followed by the block's size in bytes.
+    /// Reads the items of an array or map. A negative count is followed by the block's size in
+    /// bytes.
     fn blocks(&mut self, item: TypeId, keyed: bool, depth: usize) -> PayloadResult {
         let mut first = 0;
         loop {

@@ -308,15 +308,15 @@ impl<'a> Check<'a> {
     /// Whether the writer's node accepts everything that the reader's node accepts.
     fn in_reverse(&mut self, read: Id, written: Id, types: TypeSet) -> bool {
         self.swap_roles();
-let verdict = self.pair(written, read, types);
-self.swap_roles();
-verdict.is_ok()
-}
+        let verdict = self.pair(written, read, types);
+        self.swap_roles();
+        verdict.is_ok()
+    }
 
-fn swap_roles(&mut self) {
-std::mem::swap(&mut self.reader, &mut self.writer);
-self.reversed = !self.reversed;
-}
+    fn swap_roles(&mut self) {
+        std::mem::swap(&mut self.reader, &mut self.writer);
+        self.reversed = !self.reversed;
+    }
 
     fn rejects_everything(&self, read: Id) -> bool {
         matches!(&self.reader[read], Node::Plain(plain) if plain.assertions.types() == 0)

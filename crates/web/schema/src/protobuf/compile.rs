@@ -224,8 +224,8 @@ impl Compiler<'_> {
                 };
                 options.encoded = encoder.encode(&options_message(&self.pool, element), &source)?;
             }
-            // Only the root file's options are checked here, because imported files are never
-            // printed.
+            // Look for shadowed option names only in the root file, because imported files are
+            // never printed.
             if self.stack.is_empty() {
                 bytes += options.encoded.len();
                 ensure(

@@ -1,7 +1,8 @@
 //! Prints a file descriptor as `.proto` text.
 //!
 //! Records identify their message by its position in the descriptor, where map entries and groups
-//! also count. Messages are therefore printed where compiling the text gives them the same position.
+//! also count. Messages are therefore printed where compiling the text gives them the same
+//! position.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;

@@ -125,7 +125,8 @@ pub(super) async fn configuration(docker: &Docker, container: &Container) -> Res
     Ok(Configured { server, file: path })
 }
 
-/// Returns the advertised address of a broker's listener that this host reaches without TLS or a login.
+/// Returns the advertised address of a broker's listener that this host reaches without TLS or a
+/// login.
 pub(super) async fn client_address(
     container: &Container,
     listeners: &[Listener],

@@ -188,19 +188,8 @@ impl ComposeService {
         words.extend(
             items(&host_config["ExtraHosts"]).map(|host| format!("--add-host={}", text(host))),
         );
-        for (port, bindings) in host_config["PortBindings"]
-            .as_object()
-            .filter(|_| is_first)
-            .into_iter()
-            .flatten()
-        {
-            words.extend(items(bindings).map(|binding| {
-                format!(
-                    "--publish={}:{}:{port}",
-                    text(&binding["HostIp"]),
-                    text(&binding["HostPort"])
-                )
-            }));
+        if is_first {
+            words.extend(self.publish_options());
         }
         words.push(text(&self.template.0["Image"]).to_owned());
         words.extend(
@@ -217,18 +206,25 @@ impl ComposeService {
             .await?;
         let id = created.trim();
         for network in self.template.networks().0.keys().skip(1) {
-            self.docker
-                .run(&[
-                    "network",
-                    "connect",
-                    "--alias",
-                    self.template.label("service"),
-                    network,
-                    id,
-                ])
-                .await?;
+            let alias = self.template.label("service");
+            let command = ["network", "connect", "--alias", alias, network, id];
+            self.docker.run(&command).await?;
         }
         Ok(id.to_owned())
+    }
+
+    /// Returns the options of `docker create` that publish the same ports as the service.
+    fn publish_options(&self) -> Vec<String> {
+        let ports = self.template.0["HostConfig"]["PortBindings"].as_object();
+        let mut options = Vec::new();
+        for (port, bindings) in ports.into_iter().flatten() {
+            for binding in items(bindings) {
+                let host_ip = text(&binding["HostIp"]);
+                let host_port = text(&binding["HostPort"]);
+                options.push(format!("--publish={host_ip}:{host_port}:{port}"));
+            }
+        }
+        options
     }
 
     /// Waits until a copy has started. Returns its IP address and the pid of its first process, or

@@ -83,5 +83,9 @@ async fn dead_letters(
         .and_then(|configs| configs.get(CONSENT_KEY));
     let is_ready = consent.is_some_and(is_true);
     let is_visible = !name.is_empty() && sources::sees_topic(cx, &name);
-is_visible.then_some(DeadLetterTopic { name, is_ready, has_copies })
+    is_visible.then_some(DeadLetterTopic {
+        name,
+        is_ready,
+        has_copies,
+    })
 }
