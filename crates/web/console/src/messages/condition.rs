@@ -20,6 +20,29 @@ pub(super) const SYNTAX: &str = "Write one condition: a name such as customer.id
 const DEPTH_MAX: usize = 32;
 const OPERATOR_CHARACTERS: [char; 5] = ['=', '!', '<', '>', '~'];
 
+/// Why a filter is not understood.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(super) enum SyntaxError {
+    #[error("This operator needs a number on its right.")]
+    NotANumber,
+    #[error("The operator is not known.")]
+    UnknownOperator,
+    #[error("The name is missing.")]
+    MissingName,
+    #[error("The operator is not known, or the name needs double quotes.")]
+    UnquotedName,
+    #[error("A path is names with dots between them, and needs no index for an array.")]
+    InvalidPath,
+    #[error("The text in double quotes is not a valid JSON string.")]
+    InvalidString,
+    #[error("Use double quotes instead of single quotes.")]
+    SingleQuotes,
+    #[error("There are no wildcards.")]
+    Wildcard,
+    #[error("A filter cannot combine several conditions or values.")]
+    SeveralConditions,
+}
+
 /// A condition on the headers or JSON fields that have one name.
 pub(super) struct Condition {
     /// The name of a header, or the path of a field with dots between its parts.
@@ -47,15 +70,15 @@ struct Literal {
 }
 
 impl Condition {
-    /// Parses `NAME` or `NAME OPERATOR VALUE`. The error is a sentence for the user.
-    pub(super) fn parse(text: &str) -> Result<Condition, &'static str> {
+    /// Parses `NAME` or `NAME OPERATOR VALUE`.
+    pub(super) fn parse(text: &str) -> Result<Condition, SyntaxError> {
         let (name, rest) = parse_name(text.trim())?;
         let rest = rest.trim_start();
         let value = rest.trim_start_matches(OPERATOR_CHARACTERS);
         let operator = &rest[..rest.len() - value.len()];
         let value = value.trim_start();
         let compare = |accepts: fn(Ordering) -> bool| {
-            let bound = Number::parse(value).ok_or("This operator needs a number on its right.");
+            let bound = Number::parse(value).ok_or(SyntaxError::NotANumber);
             bound.map(|bound| Test::Compare { accepts, bound })
         };
         let test = match operator {
@@ -66,7 +89,7 @@ impl Condition {
             "<=" => compare(Ordering::is_le)?,
             ">" => compare(Ordering::is_gt)?,
             ">=" => compare(Ordering::is_ge)?,
-            _ => return Err("The operator is not known."),
+            _ => return Err(SyntaxError::UnknownOperator),
         };
         Ok(Condition { name, test })
     }
@@ -114,39 +137,38 @@ impl Condition {
 }
 
 /// Returns the name at the start of a condition, and the text after the name.
-fn parse_name(text: &str) -> Result<(String, &str), &'static str> {
+fn parse_name(text: &str) -> Result<(String, &str), SyntaxError> {
     if text.starts_with('"') {
         return parse_quoted(text);
     }
     let (name, rest) = text.split_at(text.find(OPERATOR_CHARACTERS).unwrap_or(text.len()));
     let name = name.trim_end();
     if name.is_empty() {
-        return Err("The name is missing.");
+        return Err(SyntaxError::MissingName);
     }
     let has_space = name.contains(char::is_whitespace);
     let uses_colon_as_operator = rest.is_empty() && name.contains(':');
     if has_space || uses_colon_as_operator {
-        return Err("The operator is not known, or the name needs double quotes.");
+        return Err(SyntaxError::UnquotedName);
     }
     let is_json_path = name.starts_with("$.") || name.contains(['[', ']', '*']);
     if is_json_path || name.contains(['"', '\'']) || name.split('.').any(str::is_empty) {
-        return Err("A path is names with dots between them, and needs no index for an array.");
+        return Err(SyntaxError::InvalidPath);
     }
     Ok((name.to_owned(), rest))
 }
 
 /// Returns the contents of the JSON string at the start of `text`, and the text after the string.
-fn parse_quoted(text: &str) -> Result<(String, &str), &'static str> {
+fn parse_quoted(text: &str) -> Result<(String, &str), SyntaxError> {
     let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
     match strings.next() {
         Some(Ok(contents)) => Ok((contents, &text[strings.byte_offset()..])),
-        Some(Err(_)) | None => Err("The text in double quotes is not a valid JSON string."),
+        Some(Err(_)) | None => Err(SyntaxError::InvalidString),
     }
 }
 
 impl Literal {
-    fn parse(text: &str) -> Result<Literal, &'static str> {
-        const SEVERAL: &str = "A filter cannot combine several conditions or values.";
+    fn parse(text: &str) -> Result<Literal, SyntaxError> {
         let literal = |text: &str, number| Literal {
             text: Box::new(Finder::new(text).into_owned()),
             number,
@@ -156,16 +178,16 @@ impl Literal {
             return rest
                 .is_empty()
                 .then(|| literal(&contents, None))
-                .ok_or(SEVERAL);
+                .ok_or(SyntaxError::SeveralConditions);
         }
         if text.starts_with(OPERATOR_CHARACTERS) {
-            return Err("The operator is not known.");
+            return Err(SyntaxError::UnknownOperator);
         }
         if text.starts_with('\'') {
-            return Err("Use double quotes instead of single quotes.");
+            return Err(SyntaxError::SingleQuotes);
         }
         if text.starts_with('*') || text.ends_with('*') {
-            return Err("There are no wildcards.");
+            return Err(SyntaxError::Wildcard);
         }
         let is_conjunction = |word: &str| matches!(&*word.to_lowercase(), "and" | "or");
         let has_conjunction = text.split_whitespace().skip(1).any(is_conjunction)
@@ -174,7 +196,7 @@ impl Literal {
         let has_second_condition =
             text.contains(['=', '<', '>']) && text.contains([' ', ',', ';', '&', '|']);
         if has_conjunction || has_second_condition {
-            return Err(SEVERAL);
+            return Err(SyntaxError::SeveralConditions);
         }
         Ok(literal(text, Number::parse(text)))
     }
