@@ -139,7 +139,8 @@ impl<'a> Audit<'a> {
             Work::Finished(_) => (!is_comparable).then_some("the records cannot be compared"),
         };
         for mut property in self.properties(obstacle) {
-            // Another rule's finding of the same kind says nothing about this one.
+            // Keep only the kinds that this rule has found, so that a finding of another `--expect`
+            // rule cannot refute this rule's properties.
             property
                 .refuted_by
                 .retain(|kind| findings.iter().any(|found| found.kind == *kind));

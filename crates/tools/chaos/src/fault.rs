@@ -39,7 +39,7 @@ pub enum Loss {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Halt {
-    /// SIGKILL.
+    /// The process gets SIGKILL.
     Kill,
     /// SIGTERM, and a graceful shutdown.
     Stop,

@@ -189,7 +189,7 @@ pub struct Step {
     /// outside the instances. `None` for a fault.
     pub lane: Option<String>,
     pub kind: EventKind,
-    /// Such as "instance 1 commits offset 34 of orders-0".
+    /// The step as a sentence, such as "instance 1 commits offset 34 of orders-0".
     pub text: String,
 }
 
@@ -215,7 +215,8 @@ impl Finding {
     }
 }
 
-/// Such as "warning (abandoned, client shop): 3 records were never acknowledged".
+/// Formats a finding as, for example, "warning (abandoned, client shop): 3 records were never
+/// acknowledged".
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({}", self.severity.label(), self.kind)?;

@@ -113,7 +113,7 @@ pub struct Shrinking {
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Injected {
     pub kind: &'static str,
-    /// Such as "node 2 (controller) is killed".
+    /// The fault as a sentence, such as "node 2 (controller) is killed".
     pub description: String,
     /// The nodes that the fault hit. Empty for a fault of the application.
     pub nodes: Vec<i32>,
@@ -162,7 +162,7 @@ impl Outcome {
             .filter(|finding| finding.severity == Severity::Failure)
     }
 
-    /// Returns the failure that most likely caused the others.
+    /// Returns the finding that most likely caused the run's other failed findings.
     pub fn main_finding(&self) -> Option<&Finding> {
         self.failed_findings().next()
     }

@@ -18,7 +18,7 @@ use crate::clock::{Clock, RunMs};
 /// The size limit of one output file. The nodes use the same disk, so an instance that prints
 /// endlessly must not fill it.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// A longer line is split.
+/// A captured line that is longer than this is split into several lines.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 const SHOWN_CHARACTERS_MAX: usize = 500;
 /// An excerpt has at most this many lines from its start, and as many from its end.

@@ -8,7 +8,7 @@ use crate::finding::FindingKind;
 /// One claim about the cluster or the application, with its result.
 #[derive(Clone, Debug, Serialize)]
 pub struct Property {
-    /// Such as "every acknowledged record is stored".
+    /// The claim as a sentence, such as "every acknowledged record is stored".
     pub claim: String,
     pub status: Status,
     /// Why the claim was not checked, or how much was checked, such as "500 records".
@@ -61,7 +61,8 @@ impl Property {
         self
     }
 
-    /// Says how much was checked.
+    /// Adds a remark on how much was checked, such as "500 records", unless there is a remark
+    /// already.
     pub(crate) fn with_extent(mut self, extent: String) -> Property {
         self.remark.get_or_insert(extent);
         self

@@ -148,7 +148,7 @@ mod tests {
     use crate::fault::KINDS;
 
     #[test]
-    fn a_parsed_scenario_can_be_printed_and_parsed_again() {
+    fn a_scenario_is_parsed_with_line_numbers_and_printed_in_normal_form() {
         let text = "# comment\nkill leader:orders:0 for 5s # why\n\nwait 1m\nwait 500ms\n\
                     delay 2 for 6s by 0.3s and freeze coordinator:a:b for 1.1s after 1s\n";
         let (lines, rounds): (Vec<_>, Vec<_>) = parse(text, KINDS).unwrap().into_iter().unzip();

@@ -60,7 +60,7 @@ type IndexKey = (Lookup, bool, Arc<str>, i32);
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lookup {
     Id(i32),
-    /// By GUID or by content digest, which are usually equal.
+    /// The versions with this GUID or content digest. The two are usually equal.
     Hash(Uuid),
     /// The versions that refer to this subject and version.
     ReferrersOf(Arc<str>, i32),

@@ -84,9 +84,9 @@ impl Write {
 /// Statistics of one node. The gauges describe the state as of the node's last request.
 #[derive(Debug, Default)]
 pub struct RegistryMetrics {
-    /// Subjects, including soft-deleted ones.
+    /// The number of subjects, including soft-deleted subjects.
     pub subjects: usize,
-    /// Versions of all subjects, including soft-deleted ones.
+    /// The number of versions of all subjects, including soft-deleted versions.
     pub versions: usize,
     /// Records of the topic that were malformed or gave an id to a second schema.
     pub skipped_records: u64,

@@ -35,7 +35,7 @@ pub(super) enum Identity {
     Header(String),
     /// A path into the value, with dots between its names and indexes.
     Json(String),
-    /// Topic, key and value.
+    /// The whole record: its topic, key and value.
     Whole,
 }
 

@@ -38,7 +38,7 @@ pub(super) struct Record {
     /// The first bytes of the record's identity, to show in a report.
     pub name: String,
     pub place: Place,
-    /// In Unix milliseconds.
+    /// The record's timestamp, in Unix milliseconds.
     pub timestamp: i64,
 }
 
@@ -121,7 +121,7 @@ impl Tally {
         self.records.len() - self.occurrences.len()
     }
 
-    /// Compares these records, as the expected ones, with those that were `found`.
+    /// Compares `self`, the expected records, with the records that were `found`.
     pub(super) fn compare<'a>(&'a self, found: &'a Tally) -> Difference<'a> {
         let mut difference = Difference {
             missing: self.surplus(found),

@@ -36,7 +36,7 @@ pub(super) enum Problem {
     OffsetsOutsideTransaction,
 }
 
-/// When a group skipped records.
+/// The point in a run at which a group skipped records. It decides the severity and the advice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Skip {
     BeforeFirstCommit,

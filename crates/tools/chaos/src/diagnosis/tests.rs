@@ -412,7 +412,7 @@ fn jumping_group() -> Run {
 }
 
 #[test]
-fn undelivered_records_are_not_skipped_if_they_were_aborted_or_the_group_was_reset() {
+fn a_commit_past_undelivered_records_is_a_skip_unless_a_reset_or_deletion_explains_it() {
     let findings = |edit: fn(&mut Run)| {
         let mut run = jumping_group();
         edit(&mut run);

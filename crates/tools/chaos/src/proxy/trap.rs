@@ -27,7 +27,7 @@ use crate::fault::Moment;
 /// The request or response that a trap waits for, and what the trap does with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trigger {
-    /// Holds the next write.
+    /// Holds back the next Produce request.
     Write,
     /// Holds back all Fetch requests until the trap is released. No request is caught.
     Fetches,

@@ -178,7 +178,8 @@ impl Plan {
         self.checks.policy.get(&kind) == Some(&Severity::Warning)
     }
 
-    /// Returns whether the user has said how to tell a right result from a wrong one.
+    /// Returns whether the application's results are checked, by `--expect`, `--baseline` or
+    /// `--check`.
     pub(super) fn checks_results(&self) -> bool {
         let checks = &self.checks;
         !checks.expectations.is_empty() || checks.has_baseline || checks.command.is_some()

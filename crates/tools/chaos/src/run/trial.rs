@@ -55,7 +55,7 @@ pub(super) enum FaultSource<'a> {
 
 pub(super) struct Trial<'a> {
     pub engine: &'a Engine<'a>,
-    /// See [`Supply::nonce`].
+    /// The random number in the ids of generated records; see [`Supply::nonce`].
     pub nonce: u16,
     pub schemas: &'a dyn Fn() -> Option<Box<dyn Schemas>>,
     pub is_interrupted: &'a dyn Fn() -> bool,

@@ -59,7 +59,7 @@ struct Instance<'a> {
 enum End {
     Committed,
     Aborted,
-    /// The instance cannot continue.
+    /// The transaction failed, and this instance of the copy job cannot continue.
     Failed,
 }
 

@@ -249,8 +249,8 @@ fn alter_ack(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
             .iter()
             .any(|record| record.offset == offset)
     });
-    // Use an acknowledged offset past the log end: no other value has that offset, but consumers
-    // never reach it.
+    // If the wrongly acknowledged offset is past the log end, no other value has that offset, but
+    // consumers never reach it.
     Some(if is_read {
         &[InconsistentOffset, DuplicateRecord, AckedAtOtherOffset]
     } else {
