@@ -1,7 +1,8 @@
 //! Compares the application's output with its input.
 //!
 //! # Invariant
-//! A comparison that matched no record, or could not read or recognize all of them, does not pass.
+//! A comparison does not pass if it matched no record, or if some record could not be read or
+//! identified.
 
 pub(crate) mod baseline;
 mod order;
@@ -37,17 +38,19 @@ pub(crate) enum Work {
     Unfinished,
 }
 
-/// Follows one rule of `--expect`.
+/// Reads the input and output topics of one `--expect` rule during a run, and checks the rule.
 pub(crate) struct Audit<'a> {
     rule: &'a Expectation,
     input: Reader,
     output: Reader,
     /// Below these offsets, an input without an output is lost even if the work is unfinished.
     pub lost_below: Offsets,
+    /// The read error that ended the last wait for the application's outputs too early.
+    pub wait_error: Option<ChaosError>,
 }
 
 impl<'a> Audit<'a> {
-    /// Begins at the present ends of the rule's topics.
+    /// Starts at the current end offsets of the rule's topics, so that earlier records are ignored.
     pub(crate) async fn begin(rule: &'a Expectation, admin: &Admin) -> Result<Audit<'a>> {
         let mut input = Reader::new(vec![rule.input.clone()], rule.input_id.clone());
         let mut output = Reader::new(rule.outputs.clone(), rule.output_id.clone());
@@ -59,13 +62,14 @@ impl<'a> Audit<'a> {
             input,
             output,
             lost_below: Offsets::new(),
+            wait_error: None,
         })
     }
 
     /// Reads the new records of the rule's topics.
     ///
     /// # Errors
-    /// They cannot be read, or compaction may have removed some of the outputs.
+    /// A topic cannot be read, or an output topic is compacted and so may have lost records.
     pub(crate) async fn catch_up(&mut self, source: &mut Source<'_>) -> Result {
         for topic in &self.rule.outputs {
             let resource = ConfigResource::Topic(topic.clone());
@@ -83,7 +87,7 @@ impl<'a> Audit<'a> {
                 )));
             }
         }
-        // In this order, so that every output's input is read too.
+        // Read the outputs first, so that the input of every output that was read is read too.
         self.output.catch_up(source).await?;
         self.input.catch_up(source).await
     }
@@ -102,12 +106,14 @@ impl<'a> Audit<'a> {
         places_below(&self.input.tally.compare(&self.output.tally).missing, ends)
     }
 
-    /// Returns those of [`Audit::missing`] behind which an input of the same partition has an output.
+    /// Returns the inputs below `ends` that have no output, although a later input of the same
+    /// partition has an output.
     pub(crate) fn passed_over(&self, ends: &Offsets) -> Vec<Place> {
         places_below(&self.input.tally.passed_over(&self.output.tally), ends)
     }
 
-    /// Judges the topics of an application that has stopped.
+    /// Checks the rule after the application has stopped, and adds the findings, properties and
+    /// gaps to `outcome`.
     pub(crate) async fn judge(
         mut self,
         source: &mut Source<'_>,
@@ -115,7 +121,10 @@ impl<'a> Audit<'a> {
         outcome: &mut Outcome,
     ) {
         let read = match work {
-            Work::Finished(_) => self.read_final_records(source, &mut outcome.gaps).await,
+            Work::Finished(ends) => {
+                let read = self.read_final_records(source, &mut outcome.gaps).await;
+                read.and_then(|()| self.check_wait_was_complete(ends))
+            }
             Work::Unfinished => self.catch_up(source).await,
         };
         let findings = if read.is_ok() {
@@ -130,7 +139,8 @@ impl<'a> Audit<'a> {
             Work::Finished(_) => (!is_comparable).then_some("the records cannot be compared"),
         };
         for mut property in self.properties(obstacle) {
-            // Another rule's finding of the same kind says nothing about this one.
+            // Keep only the kinds that this rule has found, so that a finding of another `--expect`
+            // rule cannot refute this rule's properties.
             property
                 .refuted_by
                 .retain(|kind| findings.iter().any(|found| found.kind == *kind));
@@ -141,6 +151,17 @@ impl<'a> Audit<'a> {
             .findings
             .extend(findings.into_iter().map(|found| Finding { at_ms, ..found }));
         outcome.gaps.extend(read.err().map(|error| error.0));
+    }
+
+    /// Fails if outputs are missing and a read error ended the wait for them. The application was
+    /// then stopped early, so it may only have been slow.
+    fn check_wait_was_complete(&self, ends: &Offsets) -> Result {
+        match &self.wait_error {
+            Some(error) if !self.missing(ends).is_empty() => Err(ChaosError(format!(
+                "the wait for the application's outputs ended early: {error}"
+            ))),
+            Some(_) | None => Ok(()),
+        }
     }
 
     async fn read_final_records(
@@ -266,7 +287,8 @@ impl<'a> Audit<'a> {
         }
     }
 
-    /// `obstacle` says why none of the rule's properties can pass.
+    /// Returns the properties that the rule claims. If `obstacle` is set, all are marked as not
+    /// checked for that reason.
     fn properties(&self, obstacle: Option<&str>) -> Vec<Property> {
         let input = &self.rule.input;
         let output = self.rule.outputs.join(" or ");
@@ -308,8 +330,8 @@ impl<'a> Audit<'a> {
     }
 }
 
-/// Finds the first record of these topics whose JSON field `id` is a word in `lines`. Plain numbers
-/// are ignored, because they are more often counts.
+/// Finds the first record of these topics whose JSON field `id` occurs as a word in `lines`. Words
+/// that are plain numbers are ignored, because they are more often counts than ids.
 pub(crate) async fn find_mentioned(
     source: &mut Source<'_>,
     topics: Vec<String>,
@@ -345,4 +367,33 @@ fn places_below(records: &[&Record], ends: &Offsets) -> Vec<Place> {
         .filter(|place| place.is_below(ends))
         .cloned()
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_client::TopicPartition;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_output_gives_no_verdict_if_a_read_error_ended_the_wait_for_it() {
+        let rule: Expectation = "in:out:at-least-once".parse().unwrap();
+        let reader = |letters| Reader {
+            tally: Tally::of_letters(letters),
+            ..Reader::new(Vec::new(), Identity::Value)
+        };
+        let mut audit = Audit {
+            rule: &rule,
+            input: reader("ab"),
+            output: reader("a"),
+            lost_below: Offsets::new(),
+            wait_error: None,
+        };
+        let ends = Offsets::from([(TopicPartition::new("t", 0), 2)]);
+        assert!(audit.check_wait_was_complete(&ends).is_ok());
+        audit.wait_error = Some(ChaosError("timed out".to_owned()));
+        assert!(audit.check_wait_was_complete(&ends).is_err());
+        audit.output = reader("ab");
+        assert!(audit.check_wait_was_complete(&ends).is_ok());
+    }
 }

@@ -7,6 +7,7 @@ use std::{
     io::{self, BufRead, BufReader, PipeWriter, Read, Write},
     ops::RangeInclusive,
     path::{Path, PathBuf},
+    sync::Once,
     thread::{self, JoinHandle},
 };
 
@@ -14,14 +15,16 @@ use serde::Serialize;
 
 use crate::clock::{Clock, RunMs};
 
-/// The nodes share the disk, so an instance that prints without end must not fill it.
+/// The size limit of one output file. The nodes use the same disk, so an instance that prints
+/// endlessly must not fill it.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// A longer line is split.
+/// A captured line that is longer than this is split into several lines.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 const SHOWN_CHARACTERS_MAX: usize = 500;
 /// An excerpt has at most this many lines from its start, and as many from its end.
 const EXCERPT_LINES: usize = 50;
-/// Of the lines that differ only in their digits, an excerpt has this many in each period.
+/// An excerpt has at most this many lines per `SIMILAR_PERIOD_MS` that differ only in their
+/// hexadecimal digits.
 const SIMILAR_LINES_MAX: usize = 3;
 const SIMILAR_PERIOD_MS: u64 = 5_000;
 
@@ -38,7 +41,7 @@ pub enum Echo {
 pub struct OutputLine {
     /// When the line arrived, which is late if the application buffers its output.
     pub at_ms: RunMs,
-    /// From 1.
+    /// The number of the instance, starting at 1.
     pub instance: usize,
     pub text: String,
 }
@@ -60,7 +63,7 @@ pub(crate) fn path(directory: &Path, index: usize) -> PathBuf {
     directory.join(format!("instance-{}.log", index + 1))
 }
 
-/// A pipe into a file.
+/// A pipe whose lines a background thread appends to a file.
 pub(crate) struct Capture {
     pub pipe: PipeWriter,
     /// Finishes when the pipe is closed, and the file has all its lines.
@@ -69,35 +72,59 @@ pub(crate) struct Capture {
 
 /// Returns a pipe whose lines are appended to a file.
 pub(crate) fn capture(path: &Path, clock: Clock, echo: Echo) -> io::Result<Capture> {
-    let mut file = File::options().create(true).append(true).open(path)?;
-    let mut size = file.metadata()?.len();
+    static WARNING: Once = Once::new();
+    let file = File::options().create(true).append(true).open(path)?;
+    let size = file.metadata()?.len();
     let (reader, pipe) = io::pipe()?;
-    // The thread reads on after a failed write, because a full pipe would block the application.
-    let thread = thread::Builder::new().spawn(move || {
-        for line in lines(reader) {
-            let _ = match echo {
-                Echo::Nowhere => Ok(()),
-                Echo::Stdout => writeln!(io::stdout(), "{line}"),
-                Echo::Stderr => writeln!(io::stderr(), "{line}"),
-            };
-            if size >= FILE_BYTES_MAX {
-                continue;
-            }
-            let time = format!("{:8.3} s  ", clock.elapsed().as_secs_f64());
-            let mut entry = format!("{time}{line}\n");
-            size += entry.len() as u64;
-            if size >= FILE_BYTES_MAX {
-                entry +=
-                    &format!("{time}ottla chaos: this file is full, and later lines are dropped\n");
-            }
-            let _ = file.write_all(entry.as_bytes());
-        }
-    })?;
+    let path = path.to_owned();
+    let warn_once = move |error: io::Error| {
+        WARNING.call_once(|| {
+            let path = path.display();
+            let _ = writeln!(
+                io::stderr(),
+                "warning: cannot write {path}, so the report may lack captured output: {error}"
+            );
+        });
+    };
+    let copy = move || copy_lines(reader, file, size, clock, echo, warn_once);
+    let thread = thread::Builder::new().spawn(copy)?;
     Ok(Capture { pipe, thread })
 }
 
-/// Returns what the instances printed in a period, in order of time, without most repetitions.
-/// A line that has one of the `words` never counts as a repetition.
+/// Appends each line of `source`, with its time, to `file`, which already has `size` bytes.
+/// Keeps reading after a failed write, because a full pipe would block the application.
+fn copy_lines(
+    source: impl Read,
+    mut file: impl Write,
+    mut size: u64,
+    clock: Clock,
+    echo: Echo,
+    mut on_write_error: impl FnMut(io::Error),
+) {
+    for line in lines(source) {
+        let _ = match echo {
+            Echo::Nowhere => Ok(()),
+            Echo::Stdout => writeln!(io::stdout(), "{line}"),
+            Echo::Stderr => writeln!(io::stderr(), "{line}"),
+        };
+        if size >= FILE_BYTES_MAX {
+            continue;
+        }
+        let time = format!("{:8.3} s  ", clock.elapsed().as_secs_f64());
+        let mut entry = format!("{time}{line}\n");
+        size += entry.len() as u64;
+        if size >= FILE_BYTES_MAX {
+            entry +=
+                &format!("{time}ottla chaos: this file is full, and later lines are dropped\n");
+        }
+        if let Err(error) = file.write_all(entry.as_bytes()) {
+            on_write_error(error);
+        }
+    }
+}
+
+/// Returns what the instances printed in a period, in order of time, and omits most repetitive
+/// lines. A line that contains one of `words` is never omitted as repetitive.
 pub(crate) fn excerpt(
     directory: &Path,
     instances: usize,
@@ -165,7 +192,8 @@ fn parse(entry: &str, index: usize) -> Option<OutputLine> {
     })
 }
 
-/// Unlike [`BufRead::lines`], it bounds a line's length and accepts any bytes.
+/// Returns the lines of `source`. Unlike [`BufRead::lines`], this bounds the length of a line and
+/// accepts invalid UTF-8.
 fn lines(source: impl Read) -> impl Iterator<Item = String> {
     let mut source = BufReader::new(source);
     std::iter::from_fn(move || {
@@ -182,6 +210,17 @@ fn lines(source: impl Read) -> impl Iterator<Item = String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_disk_is_reported_and_the_output_is_still_read_to_its_end() {
+        let full_disk: &mut [u8] = &mut [];
+        let mut errors = 0;
+        let output = &b"one\ntwo\n"[..];
+        copy_lines(output, full_disk, 0, Clock::start(), Echo::Nowhere, |_| {
+            errors += 1
+        });
+        assert_eq!(errors, 2);
+    }
 
     #[test]
     fn an_excerpt_drops_repetitions_but_keeps_the_line_of_the_followed_record() {

@@ -6,7 +6,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 
 /// Returns the first of the processes `candidates` that has the socket from `peer` to `local`.
 ///
-/// Blocks on `/proc`. `None` if the socket is closed, or its process belongs to another user.
+/// This function blocks while it reads `/proc`. Returns `None` if the socket is closed, or its
+/// process belongs to another user.
 pub(crate) fn socket_owner(
     peer: SocketAddr,
     local: SocketAddr,
@@ -30,8 +31,8 @@ pub(crate) fn socket_owner(
     })
 }
 
-/// Looks up one IPv4 connection with sock_diag(7), which not every kernel has. Reading the tables in
-/// `/proc` instead takes about 10 ms of CPU time. The inode is 0 if the socket is closed.
+/// Looks up one IPv4 connection with sock_diag(7), which not every kernel has. Reading the tables
+/// in `/proc` instead takes about 10 ms of CPU time. The inode is 0 if the socket is closed.
 fn query_inode(from: SocketAddr, to: SocketAddr) -> Option<u64> {
     const SOCK_DIAG_BY_FAMILY: [u8; 2] = 20u16.to_ne_bytes();
     const NLM_F_REQUEST: [u8; 2] = 1u16.to_ne_bytes();
@@ -68,14 +69,16 @@ fn query_inode(from: SocketAddr, to: SocketAddr) -> Option<u64> {
     )
     .ok()?;
     rustix::io::write(&socket, &request.concat()).ok()?;
-    // The kernel has queued its response by now: nlmsghdr, then inet_diag_msg, which ends with the inode.
+    // The kernel has queued its response by now: nlmsghdr, then inet_diag_msg, which ends with the
+    // inode.
     let mut response = [0; 88];
     let length = rustix::io::read(&socket, &mut response).ok()?;
     let inode = u32::from_ne_bytes(*response.last_chunk()?);
     (length == response.len() && response[4..6] == SOCK_DIAG_BY_FAMILY).then_some(inode.into())
 }
 
-/// The columns are those of proc_net(5): slot, local address, remote address, ..., inode.
+/// Finds a connection's inode in the text of `/proc/net/tcp`. The columns are those of proc_net(5):
+/// slot, local address, remote address, ..., inode.
 fn find_inode(table: &str, from: SocketAddr, to: SocketAddr) -> Option<u64> {
     let from = format!(":{:04X}", from.port());
     let to = format!(":{:04X}", to.port());

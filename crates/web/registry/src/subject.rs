@@ -1,6 +1,7 @@
 //! Subject names. `:.dev:orders-value` is the subject `orders-value` in the context `.dev`.
 //!
-//! Internally a context is its prefix, such as `:.dev:`, and the default context is the empty string.
+//! Internally a context is its prefix, such as `:.dev:`, and the default context is the empty
+//! string.
 
 use crate::error::{Code, Result};
 
@@ -24,7 +25,8 @@ pub(crate) fn context_of(subject: &str) -> &str {
     split(subject).0
 }
 
-/// Returns the stored name of `subject`, which is in `context` unless it names another.
+/// Returns the stored name of `subject`: with the prefix of `context`, unless `subject` names a
+/// context itself.
 pub(crate) fn qualify(context: &str, subject: &str) -> String {
     match split(subject) {
         ("", name) => format!("{context}{name}"),

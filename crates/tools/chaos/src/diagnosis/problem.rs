@@ -1,4 +1,5 @@
-//! What can go wrong for a client, in the words of the report.
+//! The problems that the diagnosis can find in a client, with the description and advice that the
+//! report shows for each.
 
 use super::{library::Settings, log::Durability};
 use crate::{
@@ -9,6 +10,9 @@ use crate::{
 
 const CLUSTER_FAULT: &str = "No client setting prevents this. Unless the faults exceeded what the \
     cluster promises to survive, it is a bug in Ottla: please report it with this run's files.";
+
+const END_TRANSACTION_ON_SIGTERM: &str =
+    "Commit or abort on SIGTERM. A lower transaction timeout shortens the block after a crash.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Problem {
@@ -32,7 +36,7 @@ pub(super) enum Problem {
     OffsetsOutsideTransaction,
 }
 
-/// When a group skipped records.
+/// The point in a run at which a group skipped records. It decides the severity and the advice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Skip {
     BeforeFirstCommit,
@@ -43,7 +47,8 @@ pub(super) enum Skip {
 /// The occurrences of one problem.
 pub(super) struct Tally {
     pub count: u64,
-    /// The time and description of the first, such as "orders-0 at offset 17".
+    /// When the problem first occurred. `example` describes that occurrence, such as "orders-0 at
+    /// offset 17".
     pub at_ms: RunMs,
     pub example: String,
 }
@@ -205,40 +210,71 @@ impl Problem {
             ..
         } = settings;
         Some(match self {
-            Problem::Lost { acks: -1, durability } => durability.explain().1.to_owned(),
-            Problem::Lost { durability: Durability::Full, .. } | Problem::RiskyAcks => format!("Set {acks_all}."),
-            Problem::Lost { durability, .. } => format!("Set {acks_all}. {}", durability.explain().1),
-            Problem::Duplicated { is_idempotent: true }
-            | Problem::Reordered { is_idempotent: true } => CLUSTER_FAULT.to_owned(),
+            Problem::Lost {
+                acks: -1,
+                durability,
+            } => durability.explain().1.to_owned(),
+            Problem::Lost {
+                durability: Durability::Full,
+                ..
+            }
+            | Problem::RiskyAcks => format!("Set {acks_all}."),
+            Problem::Lost { durability, .. } => {
+                format!("Set {acks_all}. {}", durability.explain().1)
+            }
+            Problem::Duplicated {
+                is_idempotent: true,
+            }
+            | Problem::Reordered {
+                is_idempotent: true,
+            } => CLUSTER_FAULT.to_owned(),
             Problem::HangingTransaction => format!(
-                "Find it with `ottla transaction list --hanging`, and end it with `ottla transaction abort`. {CLUSTER_FAULT}"
+                "Find it with `ottla transaction list --hanging`, and end it with \
+                 `ottla transaction abort`. {CLUSTER_FAULT}"
             ),
             Problem::DuplicatedInNewEpoch => {
-                format!("Raise {} to outlast a failover, or use transactions.", settings.delivery_timeout)
+                format!(
+                    "Raise {} to outlast a failover, or use transactions.",
+                    settings.delivery_timeout
+                )
             }
-            Problem::Duplicated { .. } | Problem::Reordered { .. } | Problem::ReorderedAcrossKeys | Problem::RiskyRetries => {
+            Problem::Duplicated { .. }
+            | Problem::Reordered { .. }
+            | Problem::ReorderedAcrossKeys
+            | Problem::RiskyRetries => {
                 format!("Set {idempotence}. It needs {acks_all}.")
             }
             Problem::Skipped(Skip::BeforeFirstCommit) => {
-                format!("Set {}, and do not seek to the end.", settings.reset_earliest)
+                format!(
+                    "Set {}, and do not seek to the end.",
+                    settings.reset_earliest
+                )
             }
-            Problem::Skipped(_) | Problem::Resent | Problem::Redelivered | Problem::WriteGap { .. } => return None,
+            Problem::Skipped(_)
+            | Problem::Resent
+            | Problem::Redelivered
+            | Problem::WriteGap { .. } => return None,
             Problem::AbortedDelivered => format!("Set {}.", settings.read_committed),
-            Problem::OpenTransaction => {
-                "Commit or abort on SIGTERM. A lower transaction timeout shortens the block after a crash.".to_owned()
-            }
+            Problem::OpenTransaction => END_TRANSACTION_ON_SIGTERM.to_owned(),
             Problem::OffsetsOutsideTransaction => {
                 "Send the offsets to the transaction, and commit them in no other way.".to_owned()
             }
             Problem::Abandoned => format!(
-                "Check the result of every send, flush before exiting, and raise {} to outlast a failover.",
+                "Check the result of every send, flush before exiting, and raise {} to outlast a \
+                 failover.",
                 settings.delivery_timeout
             ),
             Problem::StalledOnLeader => format!("Lower {}.", settings.request_timeout),
             Problem::StalledOnGroup => match peer.session_timeout_ms {
-                Some(ms) => format!("Lower {} (now {ms} ms; brokers accept 6 s by default).", settings.session_timeout),
+                Some(ms) => format!(
+                    "Lower {} (now {ms} ms; brokers accept 6 s by default).",
+                    settings.session_timeout
+                ),
                 None => "Lower the group's consumer.session.timeout.ms, and the brokers' \
-                    group.consumer.min.session.timeout.ms.".to_owned(), }, })
+                    group.consumer.min.session.timeout.ms."
+                    .to_owned(),
+            },
+        })
     }
 }
 

@@ -17,8 +17,17 @@ use crate::{
     observed::{Client, Observed, Window},
 };
 
-/// A stall of this length is far longer than a failover, and is explained if a wait shows why.
+/// A stall of this length is far longer than a failover. It becomes a finding if the client was
+/// waiting for a leader or a group that long.
 const LONG_STALL_MS: u64 = 8_000;
+
+/// The settings of a producer that its requests show.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ProducerKind {
+    acks: i16,
+    is_idempotent: bool,
+    is_transactional: bool,
+}
 
 pub(super) struct Report<'a> {
     pub peer: &'a Peer,
@@ -27,20 +36,24 @@ pub(super) struct Report<'a> {
     pub delivered: u64,
     pub has_fetched: bool,
 
-    /// Records whose fate the log no longer shows: acknowledged ones, and others.
+    /// The acknowledged records that cannot be checked, because that part of the log is gone.
+    /// `unchecked_others` counts all other such records.
     pub unchecked_acknowledged: u64,
     pub unchecked_others: u64,
     /// Records in the log whose last attempt was not acknowledged.
     pub stored_unacknowledged: u64,
-    /// The last attempt of each record that was never stored, by the record's content.
+    /// The last attempt to send each record that was never stored, by the hash of the record's
+    /// content.
     pub abandoned: BTreeMap<u64, (&'a TopicPartition, &'a Attempt)>,
-    /// The first use and the records of each `(acks, is idempotent, is transactional)`.
-    producers: BTreeMap<(i16, bool, bool), (RunMs, u64)>,
+    /// For each kind of producer that the client has used: the time of its first write, and its
+    /// number of records.
+    producers: BTreeMap<ProducerKind, (RunMs, u64)>,
     tallies: BTreeMap<Problem, Tally>,
     stalls_ms: Vec<Option<u64>>,
-    /// The longest wait that explains a stall, for each cause and fault.
+    /// The longest wait that explains a stall, by its cause and the index of the fault.
     long_waits: BTreeMap<(Problem, usize), &'a Range<RunMs>>,
-    /// By second.
+    /// For each second of the run, the slowest write that completed in it: (end time, latency in
+    /// ms).
     latencies: BTreeMap<u64, (RunMs, u64)>,
 }
 
@@ -88,7 +101,11 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn produced(&mut self, sent: &Attempt) {
-        let key = (sent.acks, sent.is_idempotent(), sent.is_transactional);
+        let key = ProducerKind {
+            acks: sent.acks,
+            is_idempotent: sent.is_idempotent(),
+            is_transactional: sent.is_transactional,
+        };
         let (first_ms, count) = self.producers.entry(key).or_insert((sent.sent_ms, 0));
         *first_ms = sent.sent_ms.min(*first_ms);
         *count += sent.count;
@@ -101,7 +118,8 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Notes a time without progress. `leader` is the node that ended it, if any did.
+    /// Records a period in which the client made no progress. `leader` is the node whose response
+    /// ended the stall, if there was one.
     pub(super) fn stall(&mut self, during: Range<RunMs>, leader: Option<BrokerId>, is_read: bool) {
         for (index, fault) in self.faults.iter().enumerate() {
             if during.end < fault.start_ms || during.start > fault.end_ms {
@@ -131,7 +149,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Adds the evidence about the same client in another process.
+    /// Merges the report of a client with the same `client.id` in another process into this report.
     pub(super) fn absorb(&mut self, other: Report<'a>) {
         self.acknowledged += other.acknowledged;
         self.delivered += other.delivered;
@@ -154,7 +172,8 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Without `is_complete` the evidence may mislead, so only the counts are kept.
+    /// Adds the client and its findings to `observed`. If the history is not complete, findings
+    /// could be false, so only the counts are added.
     pub(super) fn finish(mut self, is_complete: bool, observed: &mut Observed) {
         self.add_long_waits();
         self.add_risks();
@@ -203,11 +222,12 @@ impl<'a> Report<'a> {
                     | Problem::ReorderedAcrossKeys
             )
         });
-        for ((acks, is_idempotent, _), (at_ms, count)) in self.producers.clone() {
+        for (producer, (at_ms, count)) in self.producers.clone() {
+            let acks = producer.acks;
             if acks != -1 && !has_lost {
                 self.add(Problem::RiskyAcks, count, at_ms, &|| format!("acks={acks}"));
             }
-            if acks != 0 && !is_idempotent && !has_retried {
+            if acks != 0 && !producer.is_idempotent && !has_retried {
                 self.add(Problem::RiskyRetries, count, at_ms, &String::new);
             }
         }
@@ -215,13 +235,12 @@ impl<'a> Report<'a> {
 
     fn roles(&self) -> Vec<String> {
         let mut roles = Vec::new();
-        for (acks, is_idempotent, is_transactional) in self.producers.keys() {
-            let acks = if *acks == -1 {
-                "all"
-            } else {
-                &acks.to_string()
+        for producer in self.producers.keys() {
+            let acks = match producer.acks {
+                -1 => "all".to_owned(),
+                acks => acks.to_string(),
             };
-            let kind = match (is_idempotent, is_transactional) {
+            let kind = match (producer.is_idempotent, producer.is_transactional) {
                 (_, true) => "transactional",
                 (true, false) => "idempotent",
                 (false, false) => "not idempotent",

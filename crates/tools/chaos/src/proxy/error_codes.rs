@@ -8,8 +8,8 @@ use ottla_wire::{
 
 use super::recorder::Pending;
 
-/// Returns whether this is the response to a write or a commit, and has no error. `body` follows the
-/// correlation id.
+/// Returns whether this is the response to a write or a commit, and has no error. `body` follows
+/// the correlation id.
 pub(super) fn is_success(request: &Pending, body: &Bytes) -> bool {
     first_error(request, body) == Some(0)
 }
@@ -44,7 +44,8 @@ pub(super) fn is_fencing(request: &Pending, body: &Bytes) -> bool {
     is_fencing
 }
 
-/// Returns the frame without its length, with `new` in place of `old`. `None` if it has no such code.
+/// Returns the response frame, without its length prefix, with the error code `old` replaced by
+/// `new`. `None` if the response does not have the code `old`.
 pub(super) fn replace(
     request: &Pending,
     body: &Bytes,

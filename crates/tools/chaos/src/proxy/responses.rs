@@ -23,19 +23,31 @@ use crate::{
     history::{Actor, Delivery, EventKind, Outcome, RecordId, Wait, extend, record_ids},
 };
 
-/// Shorter waits are not kept.
+/// A client's wait for a leader or a group is recorded only if it lasts at least this long.
 const WAIT_MS_MIN: u64 = 4_000;
 const COMMIT_WAIT_MS_MIN: u64 = 100;
-/// Bounds on the search for resends, which must not slow a fast producer down.
+/// Larger batches are not searched for repeated records, so that the search does not slow a fast
+/// producer down.
 const RESEND_BATCH_RECORDS_MAX: u64 = 100;
 const RECENT_RECORDS_MAX: usize = 100_000;
+
+/// One partition of an OffsetFetch response, in the same form for all versions.
+struct FetchedOffset<'a> {
+    group: &'a str,
+    topic_name: &'a str,
+    topic_id: u128,
+    partition: i32,
+    offset: i64,
+    error_code: i16,
+}
 
 fn decode<R: Request>(request: &Pending, body: Bytes) -> Result<R::Response, String> {
     decode_response::<R>(request.version, body).map_err(|error| error.to_string())
 }
 
 impl Recorder {
-    /// `body` follows the correlation id.
+    /// Records a response that was written to the client. `body` is the response after its
+    /// correlation id.
     pub(super) fn response(
         &mut self,
         session: &mut Session,
@@ -56,7 +68,7 @@ impl Recorder {
         }
     }
 
-    /// The connection closed before the client had the response.
+    /// Records that the connection closed before the client got the response to `request`.
     pub(super) fn unanswered(&mut self, session: &Session, request: &Pending, now: RunMs) {
         if self.is_full() {
             return;
@@ -169,8 +181,9 @@ impl Recorder {
         Ok(())
     }
 
-    /// An idempotent batch is known by its sequence. Its records matter only while the client has a
-    /// failed batch, which it may send again in another epoch.
+    /// Records the outcome of a produce attempt. An idempotent batch is identified by its sequence
+    /// number, so its record ids are kept only while the client has a failed batch, which it may
+    /// resend in a new producer epoch.
     fn settle(
         &mut self,
         partition: &TopicPartition,
@@ -243,7 +256,7 @@ impl Recorder {
         let is_read_committed =
             matches!(request.detail, Detail::Fetch { is_read_committed, .. } if is_read_committed);
         let mut delivery = None;
-        // The last batch may be cut off.
+        // Stop at the first incomplete batch: a Fetch response may end in the middle of a batch.
         for (header, _) in batches(row.records.as_deref().unwrap_or_default()).map_while(Result::ok)
         {
             let end = header.next_offset().get();
@@ -291,60 +304,57 @@ impl Recorder {
     }
 
     fn offsets_fetched(&mut self, request: &Pending, group: &str, response: &OffsetFetchResponse) {
-        let mut found = Vec::new();
         for topic in &response.topics {
-            let rows = topic.partitions.iter();
-            let topic = (group, topic.name.as_str(), 0);
-            found.extend(rows.map(|row| {
-                (
-                    topic,
-                    row.partition_index,
-                    row.committed_offset,
-                    row.error_code,
-                )
-            }));
+            for row in &topic.partitions {
+                let fetched = FetchedOffset {
+                    group,
+                    topic_name: topic.name.as_str(),
+                    topic_id: 0,
+                    partition: row.partition_index,
+                    offset: row.committed_offset,
+                    error_code: row.error_code,
+                };
+                self.offset_fetched(request, &fetched);
+            }
         }
         for group in &response.groups {
             for topic in &group.topics {
-                let rows = topic.partitions.iter();
-                let topic = (
-                    group.group_id.as_str(),
-                    topic.name.as_str(),
-                    topic.topic_id.as_u128(),
-                );
-                found.extend(rows.map(|row| {
-                    (
-                        topic,
-                        row.partition_index,
-                        row.committed_offset,
-                        row.error_code,
-                    )
-                }));
+                for row in &topic.partitions {
+                    let fetched = FetchedOffset {
+                        group: group.group_id.as_str(),
+                        topic_name: topic.name.as_str(),
+                        topic_id: topic.topic_id.as_u128(),
+                        partition: row.partition_index,
+                        offset: row.committed_offset,
+                        error_code: row.error_code,
+                    };
+                    self.offset_fetched(request, &fetched);
+                }
             }
         }
-        for ((group, name, id), index, offset, error_code) in found {
-            let is_member = self.history.clients[request.client].joined.contains(group);
-            if let Ok(name) = self.topic(name, id)
-                && (is_member || offset >= 0)
-            {
-                let partition = TopicPartition::new(name, index);
-                if is_member && offset < 0 && error_code == 0 {
-                    let text =
-                        format!("finds no committed offset of group {group} for {partition}");
-                    self.history.record(
-                        request.sent_ms,
-                        Actor::Client(request.client),
-                        EventKind::Position,
-                        text,
-                    );
-                }
-                let groups = &mut self.traffic(&partition).groups;
-                let offsets = groups.entry(group.to_owned()).or_default();
-                offsets.is_consumed |= is_member;
-                if offset >= 0 && offsets.fetched.insert(offset) {
-                    self.charge(ENTRY_BYTES);
-                }
-            }
+    }
+
+    fn offset_fetched(&mut self, request: &Pending, fetched: &FetchedOffset<'_>) {
+        let FetchedOffset { group, offset, .. } = *fetched;
+        let is_member = self.history.clients[request.client].joined.contains(group);
+        let Ok(topic) = self.topic(fetched.topic_name, fetched.topic_id) else {
+            return;
+        };
+        if !is_member && offset < 0 {
+            return;
+        }
+        let partition = TopicPartition::new(topic, fetched.partition);
+        if offset < 0 && fetched.error_code == 0 {
+            let text = format!("finds no committed offset of group {group} for {partition}");
+            let actor = Actor::Client(request.client);
+            self.history
+                .record(request.sent_ms, actor, EventKind::Position, text);
+        }
+        let groups = &mut self.traffic(&partition).groups;
+        let offsets = groups.entry(group.to_owned()).or_default();
+        offsets.is_consumed |= is_member;
+        if offset >= 0 && offsets.fetched.insert(offset) {
+            self.charge(ENTRY_BYTES);
         }
     }
 

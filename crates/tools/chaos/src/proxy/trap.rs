@@ -1,8 +1,10 @@
-//! Waits in the proxy for the request or response at which a fault of the application does most harm.
+//! A trap makes the proxy hold or alter one particular request or response, so that a fault hits
+//! the application at the moment when it does most harm.
 //!
 //! # Invariant
-//! A client sees only what a real cluster and network can cause: a request arrives late, or dies with
-//! its machine; a response is lost; a write has an unknown outcome, or is rejected and not stored.
+//! A client sees only what a real cluster and network can cause: a request arrives late, or dies
+//! with its machine; a response is lost; a write has an unknown outcome, or is rejected and not
+//! stored.
 
 use std::collections::BTreeSet;
 
@@ -22,35 +24,38 @@ use super::{
 };
 use crate::fault::Moment;
 
-/// What a trap waits for.
+/// The request or response that a trap waits for, and what the trap does with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Bait {
-    /// Holds the next write.
+pub(crate) enum Trigger {
+    /// Holds back the next Produce request.
     Write,
-    /// Holds all fetches back, and catches nothing.
+    /// Holds back all Fetch requests until the trap is released. No request is caught.
     Fetches,
-    /// Holds the next request that moves a group forward, or for `AfterCommit` makes that final.
+    /// Holds the next request that advances a group's offsets. In a transaction, that is
+    /// TxnOffsetCommit for `BeforeCommit`, and EndTxn for `AfterCommit`.
     Commit(Moment),
-    /// Holds all writes back, and holds a commit that a process sends although one of its writes is held.
+    /// Holds back all writes, and triggers on a commit from a process that has a write held back.
     CommitAheadOfWrite,
-    /// Closes the connection in place of one successful response of each API that writes or commits.
+    /// Closes the connection in place of one successful response of each API that writes or
+    /// commits.
     LostAck,
-    /// Gives those responses the error of a timeout instead.
+    /// Replaces one successful response of each API that writes or commits with a retriable error.
     RetriableError,
     /// Makes the broker reject the next write inside, or outside, a transaction.
     Rejection { is_transactional: bool },
 }
 
-/// What becomes of the requests that a trap holds of the process that it has caught.
+/// Which of the held requests from the caught process are forwarded when a trap is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Release {
     All,
-    /// The process has died, and only the request that sprang the trap had left its machine.
+    /// Only the request that triggered the trap is forwarded, as if the process died before its
+    /// other requests left its machine.
     OnlyCaught,
     Nothing,
 }
 
-/// The first request or response that sprang a trap.
+/// The process and API of the request or response that triggered a trap.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Catch {
     pub pid: Option<u32>,
@@ -65,7 +70,7 @@ pub(super) enum Tampering {
 }
 
 pub(crate) struct Trap {
-    bait: Bait,
+    trigger: Trigger,
     state: watch::Sender<State>,
 }
 
@@ -80,15 +85,15 @@ struct State {
 }
 
 impl Trap {
-    pub(super) fn new(bait: Bait) -> Trap {
+    pub(super) fn new(trigger: Trigger) -> Trap {
         Trap {
-            bait,
+            trigger,
             state: watch::Sender::default(),
         }
     }
 
-    /// Waits until the trap has sprung. Cancel-safe.
-    pub(crate) async fn sprung(&self) -> Option<Catch> {
+    /// Waits until a request or response has triggered the trap. Cancel-safe.
+    pub(crate) async fn triggered(&self) -> Option<Catch> {
         self.state
             .subscribe()
             .wait_for(|state| state.catch.is_some())
@@ -97,7 +102,7 @@ impl Trap {
             .catch
     }
 
-    /// Ends the trap. Only the first call counts.
+    /// Ends the trap, and forwards or drops the held requests. Only the first call has an effect.
     pub(crate) fn release(&self, release: Release) {
         self.state
             .send_modify(|state| _ = state.release.get_or_insert(release));
@@ -127,37 +132,40 @@ impl Trap {
             }
             _ => false,
         };
-        let is_bait = match self.bait {
-            Bait::CommitAheadOfWrite if api == Api::Produce => {
+        let is_trigger = match self.trigger {
+            Trigger::CommitAheadOfWrite if api == Api::Produce => {
                 self.state
                     .send_modify(|state| _ = state.writers.insert(pid));
                 return self.released(pid).await == Release::All;
             }
-            Bait::CommitAheadOfWrite => {
+            Trigger::CommitAheadOfWrite => {
                 is_commit(Moment::AfterCommit) && self.state.borrow().writers.contains(&pid)
             }
-            Bait::Commit(moment) => is_commit(moment),
-            Bait::Write => api == Api::Produce,
-            Bait::Rejection { is_transactional } => {
+            Trigger::Commit(moment) => is_commit(moment),
+            Trigger::Write => api == Api::Produce,
+            Trigger::Rejection { is_transactional } => {
                 if api == Api::Produce
                     && let Some(after) = bytes_after_first_batch(version, &body, is_transactional)
-                    && self.spring(Catch { pid, api })
+                    && self.trigger(Catch { pid, api })
                 {
-                    // The batch fails its checksum, so the broker really stores nothing.
+                    // Flip a bit of the batch, so that it fails its checksum and the broker really
+                    // stores nothing.
                     let last = frame.len() - after - 1;
                     frame[last] ^= 1;
                 }
                 false
             }
-            Bait::Fetches if api == Api::Fetch => return self.released(pid).await == Release::All,
-            Bait::Fetches | Bait::LostAck | Bait::RetriableError => false,
+            Trigger::Fetches if api == Api::Fetch => {
+                return self.released(pid).await == Release::All;
+            }
+            Trigger::Fetches | Trigger::LostAck | Trigger::RetriableError => false,
         };
-        !(is_bait
-            && self.spring(Catch { pid, api })
-            && self.released(pid).await == Release::Nothing)
+        let is_caught = is_trigger && self.trigger(Catch { pid, api });
+        !is_caught || self.released(pid).await != Release::Nothing
     }
 
-    /// `body` follows the correlation id.
+    /// Decides whether to forward, replace or drop a response. `body` is the response after its
+    /// correlation id.
     pub(super) fn tamper(&self, request: &Pending, body: &Bytes, pid: Option<u32>) -> Tampering {
         let replaced = |old, new| {
             error_codes::replace(request, body, old, new)
@@ -177,10 +185,12 @@ impl Trap {
                     is_first
                 })
         };
-        match self.bait {
-            Bait::Rejection { .. } => replaced(ErrorCode::CorruptMessage, ErrorCode::InvalidRecord),
-            Bait::LostAck if is_first_success() => Tampering::Close,
-            Bait::RetriableError if is_first_success() => match api {
+        match self.trigger {
+            Trigger::Rejection { .. } => {
+                replaced(ErrorCode::CorruptMessage, ErrorCode::InvalidRecord)
+            }
+            Trigger::LostAck if is_first_success() => Tampering::Close,
+            Trigger::RetriableError if is_first_success() => match api {
                 Api::Produce => replaced(ErrorCode::None, ErrorCode::RequestTimedOut),
                 _ => replaced(ErrorCode::None, ErrorCode::CoordinatorNotAvailable),
             },
@@ -188,8 +198,9 @@ impl Trap {
         }
     }
 
-    /// Returns whether this is the first catch.
-    fn spring(&self, catch: Catch) -> bool {
+    /// Triggers the trap, unless it was already triggered or released. Returns whether this call
+    /// triggered it.
+    fn trigger(&self, catch: Catch) -> bool {
         self.state.send_if_modified(|state| {
             let is_first = state.catch.is_none() && state.release.is_none();
             if is_first {
@@ -209,7 +220,8 @@ impl Trap {
     }
 }
 
-/// Automatic commits repeat an offset while nothing happens.
+/// Returns whether the commit advances some offset. An idle consumer's automatic commits repeat the
+/// same offsets, and are no useful target for a fault.
 fn advances(recorder: &Recorder, commit: &OffsetCommitRequest) -> bool {
     commit.topics.iter().any(|topic| {
         topic.partitions.iter().any(|row| {
@@ -233,8 +245,8 @@ fn advances(recorder: &Recorder, commit: &OffsetCommitRequest) -> bool {
     })
 }
 
-/// Returns how many bytes of a Produce request follow its first batch, if the request gets a response
-/// and matches `is_transactional`.
+/// Returns how many bytes of a Produce request follow its first batch, if the request gets a
+/// response and matches `is_transactional`.
 fn bytes_after_first_batch(version: i16, body: &Bytes, is_transactional: bool) -> Option<usize> {
     let produce: ProduceRequest = decode_request(version, body.clone()).ok()?;
     if produce.acks == 0 || produce.transactional_id.is_some() != is_transactional {

@@ -2,7 +2,8 @@
 //! checks its results.
 //!
 //! # Invariant
-//! A run passes only if the groups have caught up. Before that, only a certain failure counts.
+//! A run passes only if the groups have caught up. Until they have, only failures that further work
+//! cannot undo are reported.
 
 use std::{collections::BTreeMap, future::pending, time::Duration};
 
@@ -32,18 +33,21 @@ use crate::{
 };
 
 const POLL: Duration = Duration::from_millis(100);
-/// How long a feed waits for the other partitions of a consumer that has begun to fetch.
+/// Once a consumer fetches from one partition of a feed, the feed waits this long for consumers to
+/// fetch from the remaining partitions.
 const ASSIGNMENT_WAIT: Duration = Duration::from_secs(3);
-/// How long work may go on unseen after the groups have caught up.
+/// How long the application may go on working without visible progress after its groups have caught
+/// up.
 const QUIET: Duration = Duration::from_secs(8);
-/// The most topics that a record is followed through.
+/// The most stages of a pipeline (topic to topic) that the run waits for.
 const STAGES_MAX: usize = 5;
 /// Parts of the names of the topics in which stream processors keep their state.
 const STATE_TOPICS: [&str; 2] = ["changelog", "repartition"];
 
 /// Where a trial's faults come from.
-pub(super) enum Course<'a> {
-    /// It has none. The input is spread over this time, and its rest then comes at once.
+pub(super) enum FaultSource<'a> {
+    /// No faults, for a baseline. The input is spread over this time, and the remaining input is
+    /// then sent at once.
     Baseline(Duration),
     Rounds(Rounds),
     OnCall(&'a Service),
@@ -51,7 +55,7 @@ pub(super) enum Course<'a> {
 
 pub(super) struct Trial<'a> {
     pub engine: &'a Engine<'a>,
-    /// See [`Supply::nonce`].
+    /// The random number in the ids of generated records; see [`Supply::nonce`].
     pub nonce: u16,
     pub schemas: &'a dyn Fn() -> Option<Box<dyn Schemas>>,
     pub is_interrupted: &'a dyn Fn() -> bool,
@@ -61,7 +65,7 @@ impl Trial<'_> {
     /// Returns the application's output, if the plan has a baseline.
     pub(super) async fn run(
         &self,
-        course: Course<'_>,
+        fault_source: FaultSource<'_>,
         outcome: &mut Outcome,
     ) -> Result<Option<Tally>> {
         let engine = self.engine;
@@ -85,7 +89,7 @@ impl Trial<'_> {
             pending().await
         };
         let drained = tokio::select! {
-            drained = self.exercise(course, &mut audits, outcome) => drained,
+            drained = self.exercise(fault_source, &mut audits, outcome) => drained,
             never = supervised => never,
             never = drain::track_lag(engine, &mut lag) => match never {},
         };
@@ -106,7 +110,7 @@ impl Trial<'_> {
     /// Plays the faults, and lets the application finish its work unless it has failed.
     async fn exercise(
         &self,
-        course: Course<'_>,
+        fault_source: FaultSource<'_>,
         audits: &mut [Audit<'_>],
         outcome: &mut Outcome,
     ) -> Result<Work> {
@@ -117,15 +121,15 @@ impl Trial<'_> {
         let mut source = self.source();
         let faults = async {
             let _finish = finish_feed.drop_guard_ref();
-            let is_healthy = match course {
-                Course::Baseline(span) => {
+            let is_healthy = match fault_source {
+                FaultSource::Baseline(span) => {
                     let has_begun = engine.wait_for_traffic().await.is_ok();
                     if has_begun && !engine.plan.feeds.is_empty() {
                         engine.sleep(span).await;
                     }
                     has_begun
                 }
-                Course::Rounds(rounds) => {
+                FaultSource::Rounds(rounds) => {
                     let has_failed = async |so_far: &Outcome| {
                         let has_failed = interim.has_failed(audits, &mut source, so_far).await?;
                         if has_failed {
@@ -135,7 +139,7 @@ impl Trial<'_> {
                     };
                     engine.play(rounds, has_failed, outcome).await
                 }
-                Course::OnCall(service) => on_call::serve(engine, service, outcome).await,
+                FaultSource::OnCall(service) => on_call::serve(engine, service, outcome).await,
             };
             if is_healthy && !failed_early.is_cancelled() && engine.proxy.has_traffic() {
                 engine.progress("waiting for the application to catch up");
@@ -153,6 +157,12 @@ impl Trial<'_> {
             return Ok(Work::Unfinished);
         }
         fed.transpose()?;
+        self.finish_work(is_healthy, audits).await
+    }
+
+    /// Lets the application finish its work after the faults, unless it or the cluster has failed.
+    async fn finish_work(&self, is_healthy: bool, audits: &mut [Audit<'_>]) -> Result<Work> {
+        let engine = self.engine;
         let has_ended_early = || {
             engine.has_failed(FindingKind::Crashed)
                 || engine.has_failed(FindingKind::Stuck)
@@ -246,16 +256,16 @@ impl Trial<'_> {
         }
     }
 
-    /// Waits for the groups, and moves `ends` on while one stage of a pipeline gives the next more work.
+    /// Waits until the groups have caught up, and returns whether they did. In a pipeline, one
+    /// stage writes the next stage's input, so `ends` is refreshed until it stops changing.
     async fn wait_for_stages(&self, ends: &mut Offsets) -> Result<bool> {
         let engine = self.engine;
         let patience = self.engine.plan.checks.patience;
-        // An application that makes its own input never reaches an end.
-        for _ in 1..if engine.plan.feeds.is_empty() {
-            1
-        } else {
-            STAGES_MAX
-        } {
+        // Without `--feed` the application produces its own input and the end offsets never stop
+        // moving, so `ends` is not refreshed.
+        let has_feeds = !engine.plan.feeds.is_empty();
+        let stages = if has_feeds { STAGES_MAX } else { 1 };
+        for _ in 1..stages {
             if !drain::wait_for_groups(engine, ends, patience).await? {
                 return Ok(false);
             }
@@ -270,7 +280,9 @@ impl Trial<'_> {
         drain::wait_for_groups(engine, ends, patience).await
     }
 
-    /// An application without a group, or with a queue of its own, shows its progress only by its output.
+    /// Waits until every input below `ends` has its output, or no more outputs arrive. An
+    /// application without a group, or with an internal queue, shows its progress only by its
+    /// output.
     async fn wait_for_outputs(&self, audits: &mut [Audit<'_>], ends: &Offsets) {
         let engine = self.engine;
         let mut source = self.source();
@@ -282,8 +294,11 @@ impl Trial<'_> {
         };
         for audit in audits {
             let mut countdown = None;
-            // The final check reports a topic that cannot be read.
-            while audit.catch_up(&mut source).await.is_ok() {
+            loop {
+                if let Err(error) = audit.catch_up(&mut source).await {
+                    audit.wait_error = Some(error);
+                    break;
+                }
                 let missing = audit.missing(ends).len() as u64;
                 let now = Instant::now();
                 let countdown = countdown.get_or_insert(Countdown::new(
@@ -353,7 +368,8 @@ impl Trial<'_> {
             .map(Some)
     }
 
-    /// The command reaches the nodes directly, so that its clients are not judged as the application's.
+    /// Runs the command of `--check`. The command bypasses the proxy, so that its clients are not
+    /// judged as part of the application.
     async fn check(&self, command: &str, outcome: &mut Outcome) -> Result {
         let engine = self.engine;
         let mut environment = self.engine.instances.environment.clone();
@@ -413,7 +429,7 @@ impl Trial<'_> {
         }
     }
 
-    /// Returns the reasons why a group that has caught up proves too little.
+    /// Returns the reasons why the run has no verdict even though the groups have caught up.
     fn doubts(&self, outcome: &Outcome) -> Vec<String> {
         let engine = self.engine;
         let mut doubts = Vec::new();

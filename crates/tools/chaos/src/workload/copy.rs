@@ -1,5 +1,5 @@
-//! The transactional job that copies each record exactly once (guarantee `atomic-transactions`),
-//! and aborts some attempts.
+//! The transactional job that copies each record exactly once (guarantee `atomic-transactions`). It
+//! aborts some transactions on purpose.
 
 use std::{sync::Arc, time::Duration};
 
@@ -59,7 +59,7 @@ struct Instance<'a> {
 enum End {
     Committed,
     Aborted,
-    /// The instance cannot continue.
+    /// The transaction failed, and this instance of the copy job cannot continue.
     Failed,
 }
 

@@ -1,8 +1,8 @@
 //! Runs copies of a compose service's container, which reach the brokers through the proxy.
 //!
 //! # Invariant
-//! The service's own containers are stopped while copies exist. However this process ends, the copies
-//! are then removed and those containers started again.
+//! The service's original containers are stopped while copies exist. However this process ends, the
+//! copies are then removed and the originals are started again.
 
 use std::{
     cell::RefCell,
@@ -30,7 +30,9 @@ use crate::{
 
 const START_POLL: Duration = Duration::from_millis(50);
 const START_POLLS_MAX: usize = 600;
-/// Waits for the end of its input. `$0` is the label of the copies, and the arguments are the originals.
+/// A shell script that waits until its standard input closes, and then removes the copies and
+/// starts the original containers. `$0` is the label of the copies, and the arguments are the ids
+/// of the originals.
 const RESTORE: &str = r#"read _; docker rm --force $(docker ps -aq --filter "label=$0"); [ $# = 0 ] || docker start "$@""#;
 
 pub(crate) struct ComposeService {
@@ -41,7 +43,7 @@ pub(crate) struct ComposeService {
     /// Every `HOST:PORT` by which a container can reach a broker.
     brokers: BTreeSet<String>,
     network: String,
-    /// This host's address in that network.
+    /// This host's address in `network`, at which the copies reach the proxy.
     pub(crate) gateway: Ipv4Addr,
     label: String,
     restorer: RefCell<Option<Child>>,
@@ -63,9 +65,12 @@ impl ComposeService {
         let template = containers
             .first()
             .filter(|found| discovery::server_arguments(found).is_none());
-        let template = template.cloned().ok_or_else(|| ChaosError(format!(
-            "project {project} has no container of an application named {name}: `docker compose up --no-start {name}` creates one"
-        )))?;
+        let Some(template) = template.cloned() else {
+            return Err(ChaosError(format!(
+                "project {project} has no container of an application named {name}: \
+                 `docker compose up --no-start {name}` creates one"
+            )));
+        };
         let network = template.networks().0.into_keys().next().unwrap_or_default();
         let gateways = docker
             .run(&[
@@ -120,7 +125,7 @@ impl ComposeService {
 
     pub(crate) async fn restore(&self) -> Result {
         self.docker.settle().await;
-        // Waiting closes the shell's input.
+        // `wait` closes the shell's standard input, which makes the `RESTORE` script go on.
         if let Some(mut restorer) = self.restorer.take()
             && !restorer.wait().await.is_ok_and(|status| status.success())
         {
@@ -132,7 +137,8 @@ impl ComposeService {
         Ok(())
     }
 
-    /// Creates a copy, and returns its id. Only the first instance can have the published ports.
+    /// Creates a copy of the service's container, and returns its id. Only the first instance
+    /// publishes the service's ports, because a host port can be bound once.
     pub(crate) async fn create(
         &self,
         environment: &Environment,
@@ -151,7 +157,9 @@ impl ComposeService {
         let added = environment
             .iter()
             .map(|(name, value)| format!("{name}={value}"));
-        // A file keeps secrets out of the process list and of errors, but cannot hold several lines.
+        // Pass the variables in a file, which keeps secrets out of the process list and error
+        // messages. The file format cannot hold multi-line values, so those are passed through the
+        // environment.
         let (multiline, plain): (Vec<_>, Vec<_>) = items(&config["Env"])
             .map(redirect)
             .chain(added)
@@ -180,19 +188,8 @@ impl ComposeService {
         words.extend(
             items(&host_config["ExtraHosts"]).map(|host| format!("--add-host={}", text(host))),
         );
-        for (port, bindings) in host_config["PortBindings"]
-            .as_object()
-            .filter(|_| is_first)
-            .into_iter()
-            .flatten()
-        {
-            words.extend(items(bindings).map(|binding| {
-                format!(
-                    "--publish={}:{}:{port}",
-                    text(&binding["HostIp"]),
-                    text(&binding["HostPort"])
-                )
-            }));
+        if is_first {
+            words.extend(self.publish_options());
         }
         words.push(text(&self.template.0["Image"]).to_owned());
         words.extend(
@@ -209,21 +206,29 @@ impl ComposeService {
             .await?;
         let id = created.trim();
         for network in self.template.networks().0.keys().skip(1) {
-            self.docker
-                .run(&[
-                    "network",
-                    "connect",
-                    "--alias",
-                    self.template.label("service"),
-                    network,
-                    id,
-                ])
-                .await?;
+            let alias = self.template.label("service");
+            let command = ["network", "connect", "--alias", alias, network, id];
+            self.docker.run(&command).await?;
         }
         Ok(id.to_owned())
     }
 
-    /// Waits until a copy has started. Returns its address and first process, unless it has exited again.
+    /// Returns the options of `docker create` that publish the same ports as the service.
+    fn publish_options(&self) -> Vec<String> {
+        let ports = self.template.0["HostConfig"]["PortBindings"].as_object();
+        let mut options = Vec::new();
+        for (port, bindings) in ports.into_iter().flatten() {
+            for binding in items(bindings) {
+                let host_ip = text(&binding["HostIp"]);
+                let host_port = text(&binding["HostPort"]);
+                options.push(format!("--publish={host_ip}:{host_port}:{port}"));
+            }
+        }
+        options
+    }
+
+    /// Waits until a copy has started. Returns its IP address and the pid of its first process, or
+    /// `None` if it has already exited.
     pub(crate) async fn started(&self, id: &str) -> Result<Option<(IpAddr, u32)>> {
         for _ in 0..START_POLLS_MAX {
             let copy = self.docker.inspect(id).await?;
@@ -252,7 +257,7 @@ impl ComposeService {
     }
 }
 
-/// Replaces each address of a broker in `value` with those of the proxy.
+/// Replaces each broker address in `value` with the proxy's addresses.
 fn redirect(value: &str, brokers: &BTreeSet<String>, proxy: &str) -> String {
     let is_separator = |c: char| !c.is_ascii_alphanumeric() && !".-_:".contains(c);
     let replace = |piece: &str| {
