@@ -38,7 +38,7 @@ pub(crate) fn denied(
     );
 }
 
-/// Logs that a connection acts as `peer` from now on.
+/// Logs that a connection has declared a forwarded identity, and acts as `peer` from now on.
 pub(crate) fn declared(peer: &Peer, header: &RequestHeader) {
     tracing::info!(
         target: "audit",

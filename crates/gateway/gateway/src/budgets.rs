@@ -12,10 +12,11 @@ use ottla_wire::Api;
 
 use crate::connection::MemoryBudget;
 
-/// The budgets that requests and connections hold for a while.
+/// The limited resources that requests and connections acquire and release. Each budget is shared
+/// fairly between tenants.
 pub(crate) struct Budgets {
     pub(crate) memory: Arc<MemoryBudget>,
-    /// Busy connections that run on a network thread.
+    /// Time slices on the network threads, for connections that need more than one slice in a row.
     pub(crate) network_turns: Budget,
     /// Large requests that are decoded or answered on a blocking thread.
     pub(crate) large_requests: Budget,
@@ -25,17 +26,20 @@ pub(crate) struct Budgets {
     pub(crate) schema_checks: Budget,
     /// TLS handshakes that are computing on a blocking thread.
     pub(crate) handshakes: Budget,
-    /// Parts of responses that are read again, because they have left the page cache.
+    /// Disk reads for unsent responses whose records have been evicted from the page cache.
     pub(crate) rereads: Budget,
     /// Regular expressions that are evaluated on a blocking thread.
     pub(crate) patterns: Budget,
-    /// Listings that are being built. Each can have millions of rows.
+    /// ListGroups, ListTransactions and DescribeProducers responses that are being built. Each can
+    /// have millions of rows.
     listings: Budget,
-    /// OffsetFetch requests that are being answered. Consumers do not wait behind admin clients.
+    /// OffsetFetch requests in progress. They have their own budget, so that consumers do not wait
+    /// behind admin clients.
     offset_fetches: Budget,
-    /// Admin requests for any number of groups, transactions or configs that are being answered.
+    /// Admin requests in progress that can name any number of groups, transactions or configs.
     bulk_requests: Budget,
-    /// Calls that the controller has not answered. It accepts 256 from all brokers together.
+    /// Calls to the controller that await a response. The controller accepts 256 calls at a time
+    /// from all brokers together.
     pub(crate) controller_calls: Budget,
     /// Lookups by timestamp that are queued for the broker's I/O threads.
     pub(crate) offset_lookups: Budget,
@@ -46,7 +50,8 @@ pub(crate) struct Budgets {
 }
 
 impl Budgets {
-    /// Must be called on the runtime of the network threads.
+    /// Creates the budgets. Must be called on the Tokio runtime of the network threads, because
+    /// some budgets are sized by its number of workers.
     pub(crate) fn new(network: &NetworkConfig) -> Budgets {
         let threads = tokio::runtime::Handle::current().metrics().num_workers();
         let request_bytes = network.queued_max_request_bytes;
@@ -92,7 +97,8 @@ impl Budgets {
         all
     }
 
-    /// Returns the slots of an API whose responses or coordinator calls far exceed its requests.
+    /// Returns the budget that limits concurrent requests of `api`, or `None` if there is no limit.
+    /// An API has one if a small request can cause a large response or many coordinator calls.
     pub(crate) fn response_slots(&self, api: Api) -> Option<&Budget> {
         match api {
             Api::OffsetFetch => Some(&self.offset_fetches),
@@ -105,6 +111,7 @@ impl Budgets {
     }
 }
 
+/// Runs a controller call while holding one of `slots`. Times out if no slot is free by `deadline`.
 pub(crate) async fn in_slot<T>(
     slots: &Budget,
     tenant: &Tenant,
@@ -116,7 +123,8 @@ pub(crate) async fn in_slot<T>(
     call.await
 }
 
-/// Returns whether the API answers each of any number of names with a long description.
+/// Returns whether a request of `api` can name any number of resources, each of which gets a long
+/// description in the response.
 pub(crate) fn is_bulk_description(api: Api) -> bool {
     matches!(
         api,
@@ -130,7 +138,8 @@ pub(crate) fn is_bulk_description(api: Api) -> bool {
     )
 }
 
-/// Returns the smallest budget in which one tenant gets `share` slots.
+/// Returns the smallest budget in which one tenant gets `share` slots. A tenant may hold three
+/// quarters of a budget.
 fn slots(resource: &'static str, share: usize) -> Budget {
     Budget::new(resource, (share * 4).div_ceil(3))
 }
@@ -149,7 +158,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn controller_calls_beyond_the_share_time_out_and_delay_no_other_tenant() {
+    async fn controller_calls_beyond_a_tenants_share_time_out_and_delay_no_other_tenant() {
         let budget = slots("slots", 1);
         let now = Instant::now();
         let greedy = Tenant::named("greedy");

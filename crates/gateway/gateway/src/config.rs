@@ -23,7 +23,8 @@ pub struct GatewayConfig {
     pub drain_limit: Duration,
     /// Minimum time that a request waits for the controller, even if its own timeout is shorter.
     pub controller_wait_min: Duration,
-    /// The schemas for topics that validate their records. Without it, such topics reject all batches.
+    /// The source of schemas for topics with schema validation. If `None`, such topics reject all
+    /// batches.
     pub schemas: Option<Arc<dyn SchemaSource>>,
     pub supervisor: Supervisor,
 }

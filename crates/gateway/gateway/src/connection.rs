@@ -67,9 +67,9 @@ pub(crate) struct ConnectionSettings {
     pub(crate) idle_limit: Option<Duration>,
     pub(crate) stall_limit: Duration,
     pub(crate) drain_limit: Duration,
-    /// The turns of busy connections on the network threads.
+    /// The time slices on the network threads, for which busy connections queue.
     pub(crate) turns: Budget,
-    /// The disk reads of responses that have left the page cache.
+    /// Limits the disk reads for responses whose records have been evicted from the page cache.
     pub(crate) rereads: Budget,
 }
 
@@ -133,7 +133,7 @@ pub(crate) struct Connection<S: Service> {
     frame_clock: FrameClock,
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
     inbox: BytesMut,
-    /// When the frames in the inbox were read, or released from a mute.
+    /// When the frames in the inbox were read, or when a quota last stopped muting the connection.
     received: Instant,
     last_frame_bytes: usize,
     intake: Intake<S::File>,
@@ -202,7 +202,8 @@ impl<S: Service> Connection<S> {
     fn end_intake(&mut self, closed: Closed) {
         self.intake = Intake::Ended(closed);
         if self.is_disconnected() {
-            // A fetch has no effect but its response, for which it may be waiting for the disk.
+            // Drop the fetches of a client that has left. A fetch has no side effects, and may be
+            // waiting for a disk read.
             self.in_flight
                 .retain(|request| request.timer.api != Some(Api::Fetch));
         }

@@ -83,17 +83,19 @@ pub struct RequestContext {
     pub(crate) arrived: Instant,
     /// Size of the request frame, which stays in memory until the response is ready.
     pub(crate) frame_bytes: usize,
-    /// The `each` rule of the request's route, if it has one.
+    /// The permission that each item of the request needs: the `each` rule of its route, if any.
     pub(crate) item_rule: Option<&'static ItemRule>,
     /// The client's quotas, or `None` if it has none.
     pub throttle: Option<Arc<Throttle>>,
     /// The connection of a ShareFetch or ShareAcknowledge request.
     pub(crate) share_connection: Option<Arc<ShareConnection>>,
-    /// The connection's prompts to leave a silent leader. `None` on a controller.
+    /// The metadata refresh hints for this connection, which steer its client away from a leader
+    /// that has stopped responding. `None` on a controller.
     pub(crate) prompts: Option<Prompts>,
 }
 
-/// Kafka's default `broker.session.timeout.ms`. Its clients get through a shorter silence unharmed.
+/// Kafka's default `broker.session.timeout.ms`. Clients are built to tolerate a broker that is
+/// unresponsive for this long.
 pub(crate) const KAFKA_BROKER_SESSION: Duration = Duration::from_secs(9);
 
 /// The permission that an API requires on each item of a request.
@@ -168,7 +170,8 @@ impl RequestContext {
         self.throttle.as_deref().map_or(0, Throttle::finish)
     }
 
-    /// Adapts the error codes to the version, records the request in the metrics and encodes.
+    /// Encodes a response. Replaces error codes that the request's API version lacks, and counts
+    /// the request in the metrics.
     pub fn respond<R: Message>(&self, mut response: R) -> Response<File> {
         let RequestHeader {
             api,

@@ -6,10 +6,11 @@
 //! # Invariants
 //! * A session uses either topic ids or topic names, never both.
 //! * The expected epoch increases by one per request and wraps from `i32::MAX` to 1.
-//! * The sessions are limited in number and in bytes. A session may evict one that has been idle for
-//!   two minutes, one of a tenant that holds more, or a smaller one of its own tenant (guarantee
-//!   `tenant-fairness`).
-//! * At most one fetch waits on a session, so the session's charge covers that fetch too.
+//! * The cache is limited in sessions and in bytes. A new session may evict a session that has been
+//!   idle for two minutes, a session of a tenant that holds more of the cache, or a smaller session
+//!   of its own tenant (guarantee `tenant-fairness`).
+//! * At most one fetch waits on a session, so the memory charged for the session includes that
+//!   fetch.
 
 mod cache;
 mod session;

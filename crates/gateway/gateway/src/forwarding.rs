@@ -28,8 +28,8 @@ pub(crate) enum ForwardingError {
     NotAuthorized,
 }
 
-/// Checks a request against the rules above. Returns the connection's new peer if the request
-/// declares an identity, or the reason to close the connection.
+/// Enforces this module's invariants for one request. Returns the connection's new peer if the
+/// request declares an identity. An error means that the connection must be closed.
 pub(crate) fn check(
     cx: &RequestContext,
     body: &[u8],
@@ -67,7 +67,8 @@ pub(crate) fn check(
         is_node,
         ..Peer::new(cx.peer.listener.clone(), address, principal)
     };
-    // The node's own clients gain nothing by declaring what they are.
+    // Do not audit a client inside this node that declares the node's authority: it has that
+    // already.
     if !(is_node && cx.peer.is_node) {
         audit::declared(&peer, &cx.header);
     }

@@ -161,7 +161,7 @@ impl Gateway {
         Gateway { shared, tasks }
     }
 
-    /// Returns the connected clients, and the clock of their times.
+    /// Returns the connected clients, and the clock that their timestamps come from.
     pub fn clients(&self) -> (Arc<Clients>, Clock) {
         (Arc::clone(&self.shared.clients), self.shared.clock.clone())
     }

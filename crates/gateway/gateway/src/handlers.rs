@@ -1,4 +1,4 @@
-//! The gateway's rows of the route table, and the dispatch of a connection's requests.
+//! The route table of the gateway's own APIs, and the dispatch of a connection's requests.
 //!
 //! To serve another API, add a module with `async fn handle(&RequestContext, Request) -> Response`
 //! and a row in the table. ApiVersions, request validation and metrics all derive from the table.
@@ -64,7 +64,8 @@ mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
 
-/// The data, transaction and group APIs. The [`Administration`](crate::Administration) adds its rows.
+/// The routes of the data, transaction and group APIs. [`Administration`](crate::Administration)
+/// adds the routes of the admin APIs.
 pub(crate) static ROUTES: &[Route] = routes! {
     Produce 3..=13 => produce::admit [each Write Topic | TransactionalId];
     Fetch 4..=18 => fetch::admit [each Read Topic];
@@ -103,15 +104,16 @@ pub(crate) struct Handlers {
     peer: Arc<Peer>,
     /// The SASL state, if the listener uses SASL.
     login: Option<LoginGate>,
-    /// The connection's place within the connection limits. The node's own clients have none.
+    /// Counts this connection against the connection limits. `None` for a client inside this node.
     slot: Option<ConnectionSlot>,
     /// Created by the first request to which a quota applies.
     throttle: Option<Arc<Mutex<ConnectionThrottle>>>,
     /// Created by the first request of a share session.
     share_connection: Option<Arc<ShareConnection>>,
-    /// `None` on a controller.
+    /// The state of this connection's metadata refresh hints. `None` on a controller.
     prompts: Option<Prompts>,
-    /// Created by the first request after the login.
+    /// This connection's entry in the table of clients. Created by the first request after the
+    /// login.
     listing: Option<Listing>,
     last_api: Option<Api>,
 }
@@ -140,8 +142,8 @@ impl Handlers {
         }
     }
 
-    /// Returns the quotas of a request. None apply before a SASL login, so that a stranger cannot
-    /// use up the quota of a client id.
+    /// Returns the quotas that apply to a request. No quota applies before a SASL login, so that an
+    /// unauthenticated client cannot use up the quota of a client id.
     fn throttle_for(&mut self, client_id: &str) -> Option<Arc<Throttle>> {
         if self.peer.is_node || self.login_bytes_max().is_some() {
             return None;
@@ -164,7 +166,8 @@ impl Handlers {
             .then(|| Arc::clone(self.share_connection.get_or_insert_with(open)))
     }
 
-    /// Adds the connection to the table of clients, unless it is a node's or has not logged in.
+    /// Adds the connection to the table of clients. Skips connections from inside this node or with
+    /// a forwarded identity, and ApiVersions requests, which may precede the login.
     fn list(&mut self, cx: &RequestContext) {
         let is_client = self.slot.is_some() && cx.peer.forwarded_by.is_none();
         if is_client && cx.header.api != Api::ApiVersions {
@@ -221,7 +224,8 @@ impl Service for Handlers {
 
     fn decoded_bytes_max(&self, frame: &BytesMut) -> usize {
         match self.login_bytes_max() {
-            // The frame is a SASL message, or a request that no handler will see.
+            // Before the login, a frame is a SASL message or a request that is mostly rejected
+            // undecoded.
             Some(_) => frame.len(),
             None => decoded_bytes_of_frame(frame),
         }
@@ -279,11 +283,9 @@ impl Service for Handlers {
         let header = match take_header(&mut frame) {
             Ok(header) => Arc::new(header),
             Err(HeaderError::UnsupportedApiVersions { correlation_id, .. }) => {
-                if !self
-                    .login
-                    .as_mut()
-                    .is_none_or(LoginGate::admit_api_versions)
-                {
+                let login = self.login.as_mut();
+                let is_allowed = login.is_none_or(LoginGate::admit_api_versions);
+                if !is_allowed {
                     return Call::Rejected;
                 }
                 let response = api_versions::unsupported(correlation_id);

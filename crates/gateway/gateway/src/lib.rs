@@ -9,8 +9,8 @@
 //! # Invariants
 //! * Responses are sent in request order, and a Produce request's batches are queued before the
 //!   connection's next request is handled.
-//! * What a client can make the gateway hold is bounded, and charged to its tenant (guarantees
-//!   `bounded-resources`, `tenant-fairness`): see `budgets.rs`.
+//! * The memory and other resources that a client can make the gateway hold are bounded, and
+//!   charged to its tenant (guarantees `bounded-resources`, `tenant-fairness`): see `budgets.rs`.
 
 mod audit;
 mod budgets;

@@ -1,9 +1,9 @@
 //! Connection limits: total count, count per listener and per IP address, and creation rate
 //! (guarantee `bounded-resources`).
 //!
-//! A tenant may use all connections that nobody else wants. At a limit, the tenant with the most
-//! gives one up (guarantee `tenant-fairness`). Unfinished logins are limited apart, so a stranger
-//! never displaces a client that has logged in.
+//! A tenant may use all connections that no other tenant needs. At a limit, a connection of the
+//! tenant with the most connections is closed (guarantee `tenant-fairness`). Unfinished logins have
+//! a separate limit, so an unauthenticated client never displaces one that has logged in.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -22,13 +22,14 @@ use ottla_config::{ConnectionLimits, ListenerLimits};
 
 /// Maximum number of unfinished logins. Each holds at most a few SASL messages.
 const LOGINS_MAX: usize = 1024;
-/// How long an unfinished login is safe from newer ones of its own address.
+/// How long an unfinished login is protected from eviction by newer logins from the same address.
 const LOGIN_GRACE: Duration = Duration::from_secs(3);
 /// The minimum time between two warnings about one limit.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-/// Descriptors kept for other nodes, HTTP and the controller's store, or an eighth of all if less.
+/// Maximum number of file descriptors reserved for other nodes, HTTP and the controller's store. At
+/// most an eighth of all descriptors is reserved.
 const RESERVED_MAX: usize = 1024;
-/// Kafka's default of `max.connections`, which stands for as many as the descriptors allow.
+/// Kafka's default of `max.connections`. Here it means as many as the open file limit allows.
 const UNSET: usize = i32::MAX as usize;
 
 pub(crate) struct Connections {
@@ -53,7 +54,7 @@ struct Pool {
     warning: Warning,
 }
 
-/// When the operator was last told that a limit closes connections.
+/// Rate-limits the warning that a limit closes connections. Holds the time of the last warning.
 #[derive(Default)]
 struct Warning(Option<Instant>);
 
@@ -72,7 +73,7 @@ pub(crate) struct ConnectionSlot {
     address: IpAddr,
     listener: String,
     key: (Tenant, u64),
-    /// The limits of the broker and of the listener when the connection was accepted.
+    /// The `max.connections` of the broker and of the listener when the connection was accepted.
     limits: (usize, usize),
     is_logged_in: bool,
     /// Cancelled when the connection must be closed.
@@ -80,7 +81,8 @@ pub(crate) struct ConnectionSlot {
 }
 
 impl Connections {
-    /// Divides the half of `descriptors`, the limit on open files, that the logs do not use.
+    /// Derives the connection limits from `descriptors`, the limit on open files. Half of the
+    /// descriptors are left to the logs.
     pub(crate) fn within(descriptors: usize) -> Connections {
         let sockets = descriptors / 2 - (descriptors / 8).min(RESERVED_MAX);
         let logins_max = (sockets / 4).clamp(1, LOGINS_MAX);
@@ -173,7 +175,8 @@ impl Pool {
         }
     }
 
-    /// At the limit, evicts the newest connection of the largest tenant if that evens the shares.
+    /// Adds a connection, or returns `false`. At the limit, it evicts the newest connection of the
+    /// tenant with the most connections, if that makes the tenants' shares more even.
     fn admit(&mut self, slot: &ConnectionSlot, limit: usize, setting: &str) -> bool {
         self.ledger.set_capacity(limit);
         if self.members.len() >= limit {
@@ -188,9 +191,11 @@ impl Pool {
         true
     }
 
-    /// At the limit, evicts the oldest login of the largest address if that evens the shares or the
-    /// newcomer has none. Otherwise an address replaces only a login of its own that is overdue: in
-    /// a burst, each login would be evicted just before it finishes.
+    /// Adds an unfinished login, or returns `false`. At the limit, it evicts the oldest login of
+    /// the address with the most logins, if that makes the shares more even or the new login's
+    /// address has none. Otherwise it may evict only a login from the same address that is older
+    /// than [`LOGIN_GRACE`]. Without that grace, a burst would evict each login just before it
+    /// finishes.
     fn admit_login(&mut self, slot: &ConnectionSlot, limit: usize) -> bool {
         if self.members.len() >= limit {
             self.warning
@@ -224,7 +229,7 @@ impl Pool {
         self.members.insert(slot.key.clone(), member);
     }
 
-    /// Closes a connection of the largest tenant.
+    /// Closes the oldest or newest connection of the tenant with the most connections.
     fn evict(&mut self, age: Age) {
         let Some((tenant, _)) = self.ledger.largest() else {
             return;
@@ -327,7 +332,7 @@ impl ConnectionRate {
     ) -> Option<Duration> {
         let rate = per_second.max(1) as f64;
         let mut meter = self.meter.lock();
-        // A refused connection does not count.
+        // Charge a copy of the meter, so that a refused connection does not count against the rate.
         let mut charged = *meter;
         charged.record(now.saturating_duration_since(self.started), rate, 1.0);
         let delay = charged.delay(Self::BURST);
@@ -346,7 +351,7 @@ mod tests {
     struct Broker(Arc<Connections>, ConnectionLimits, ListenerLimits);
 
     impl Broker {
-        /// With 64 descriptors there are 18 connections and 6 unfinished logins.
+        /// A limit of 64 open files allows 18 connections and 6 unfinished logins.
         fn new() -> Broker {
             let limits = ConnectionLimits {
                 max_connections: UNSET,
@@ -377,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_limited_in_total_and_per_address_and_released_on_drop() {
+    fn connections_are_limited_in_total_and_per_address_and_released_on_drop() {
         let mut broker = Broker::new();
         let one = "10.0.0.1";
         let two = "10.0.0.2";
@@ -397,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn tenants_end_up_with_equal_shares_of_a_broker_or_listener() {
+    fn tenants_end_up_with_equal_shares_of_the_broker_or_listener_connection_limit() {
         for (listener_max, limit) in [(usize::MAX, 18), (4, 4)] {
             let mut broker = Broker::new();
             broker.2.max_connections = listener_max;
@@ -428,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_of_logins_evicts_only_those_that_are_overdue() {
+    fn a_burst_of_logins_evicts_only_logins_past_their_grace_period() {
         let broker = Broker::new();
         let first = broker.fill("10.0.0.1", true);
         assert_eq!((first.len(), alive(&first)), (6, 6));

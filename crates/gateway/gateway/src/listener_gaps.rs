@@ -1,5 +1,6 @@
-//! Notices clients that cannot reach every broker, because some lack their listener. Such a listener is
-//! harmless while nobody uses it, as in a rolling restart that adds or removes it.
+//! Detects that clients cannot reach every broker, because some brokers lack the listener that
+//! those clients use. Such a listener is harmless while no client uses it, as during a rolling
+//! restart that adds or removes it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,10 +11,12 @@ use tokio::time::Instant;
 
 use crate::translate::endpoints::endpoint;
 
-/// A client that misses a leader asks for metadata far more often than this.
+/// How long a listener counts as in use after a Metadata request. A client that cannot reach a
+/// leader requests metadata far more often.
 const IN_USE_FOR: Duration = Duration::from_secs(60);
 
-/// When a client last asked for metadata, for each of this node's listeners that a live broker lacked.
+/// The time of the last Metadata request on each of this node's listeners that some live broker
+/// lacked at that time.
 #[derive(Default)]
 pub struct ListenerGaps(Mutex<BTreeMap<String, Instant>>);
 
@@ -24,7 +27,8 @@ impl ListenerGaps {
         }
     }
 
-    /// Returns the live brokers that lack a listener which is in use, each with that listener's name.
+    /// Returns the live brokers that lack a listener which clients are using, with the listener's
+    /// name.
     pub fn unreachable_brokers(&self, image: &Image) -> BTreeMap<BrokerId, String> {
         let requests = self.0.lock();
         let in_use = requests.iter().filter(|(_, at)| at.elapsed() < IN_USE_FOR);

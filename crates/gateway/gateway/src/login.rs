@@ -284,7 +284,8 @@ impl LoginGate {
 }
 
 impl LoginContext {
-    /// Returns the bytes for the client and the login, if complete; `None` if the login failed.
+    /// Processes one SASL message. Returns the bytes for the client and, if the exchange is
+    /// complete, the login. Returns `None` if the login failed.
     async fn step(
         &self,
         exchange: &mut ServerExchange,

@@ -53,7 +53,8 @@ impl Offload {
         }))
     }
 
-    /// Holds a slot only while `work` is polled, not while it waits. `None` if it panicked.
+    /// Runs `work` to completion on blocking threads. Holds a slot only while `work` is polled, not
+    /// while it waits. Returns `None` if `work` panicked.
     pub(crate) async fn run<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> Option<T> {
         let woken = Arc::new(Woken(Notify::new()));
         let mut slot = self.slots.acquire(&self.tenant, 1).await;
@@ -79,10 +80,10 @@ impl Offload {
     }
 }
 
-/// Work that has begun. If its client disconnects, it is dropped in a slot too, because that writes an
-/// audit line for each of its items.
+/// Offloaded work that has started. If its client disconnects, the work is also dropped on a
+/// blocking thread, because dropping it can write an audit line for each item of the request.
 struct Started<T: 'static> {
-    /// `None` once it has ended.
+    /// `None` once the work has finished.
     work: Option<BoxFuture<'static, T>>,
     offload: Offload,
     runtime: Handle,
@@ -154,7 +155,7 @@ mod tests {
             let _witness = Witness(sender);
             std::future::pending::<()>().await;
         }));
-        // The second gets the slot when the first has been polled.
+        // The second job gets the slot as soon as the first job has been polled once.
         tokio::select! {
             biased;
             _ = waiting => {}

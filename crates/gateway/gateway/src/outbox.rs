@@ -26,7 +26,8 @@ const SLICES_MAX: usize = 64;
 /// Maximum bytes passed to one `sendfile` call.
 const SENDFILE_BYTES_MAX: usize = 1 << 20;
 
-/// The memory of a queued chunk besides its content: its slot, and the slack of a small buffer.
+/// Estimated overhead of a queued chunk: its queue entry, and the unused capacity of a small
+/// buffer.
 const CHUNK_BYTES: usize = 256;
 
 /// A file range that can be sent to a socket without copying through user space.
@@ -46,7 +47,7 @@ pub(crate) trait FileSlice: Clone + Send + 'static {
 /// Buffer size for copying from a log file that has no descriptor for `sendfile`.
 const COPY_BYTES: usize = 64 * 1024;
 
-/// For how long a cached range is sent without another look at the page cache.
+/// How long a file range that was found in the page cache is assumed to stay there.
 const STAYS_CACHED: Duration = Duration::from_millis(100);
 
 /// A range of a log segment file to send in a Fetch response.
@@ -57,7 +58,7 @@ pub struct File {
 }
 
 impl File {
-    /// Takes a range that the broker has just found in the page cache.
+    /// Wraps a file range that the broker has just found in the page cache.
     pub(crate) fn new(slice: LogSlice) -> File {
         let cached_at = Instant::now();
         File { slice, cached_at }
@@ -104,7 +105,8 @@ pub(crate) struct Outbox<F> {
     /// The size of the memory chunks. A chunk is freed only once all of it is sent.
     buffered_bytes: usize,
     window: window::Window,
-    /// Whether the window has yet to be freed, and a TLS stream may still hold unsent ciphertext.
+    /// Whether a write went through `poll_write_copied` since the last flush. If so, the copy
+    /// buffer must still be freed, and a TLS stream may hold unsent ciphertext.
     needs_flush: bool,
 }
 
@@ -256,7 +258,7 @@ mod tests {
 
     use super::*;
 
-    /// A file. If it starts with an odd byte, it leaves the page cache after the first look.
+    /// A fake file range. If its first byte is odd, it reports being in the page cache only once.
     #[derive(Clone)]
     struct Pages(Vec<u8>);
 
@@ -355,7 +357,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_ends_early_is_an_error() {
+    async fn a_file_shorter_than_its_range_fails_the_write() {
         let (mut server, _client) = pair(SecurityProtocol::Plaintext).await;
         let mut outbox = Outbox::new();
         outbox.push(Chunk::File {

@@ -12,7 +12,8 @@ const MATCH_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the items whose whole name matches an RE2 pattern.
 ///
-/// `items` must yield only what the client may see: the time that a match takes reveals the name.
+/// `items` must yield only what the client may see, because the time that a match takes reveals
+/// information about the name.
 ///
 /// # Errors
 /// Returns INVALID_REGULAR_EXPRESSION if the pattern is malformed or exceeds a limit on its size or

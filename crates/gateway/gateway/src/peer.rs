@@ -16,12 +16,12 @@ pub struct Peer {
     pub address: IpAddr,
     /// The identity from the client certificate or the SASL login; otherwise anonymous.
     pub principal: Principal,
-    /// Who is charged for what the client makes this node hold (guarantee `tenant-fairness`).
+    /// The tenant that is charged for the resources this client uses (guarantee `tenant-fairness`).
     pub tenant: Tenant,
     pub client: Arc<Client>,
     /// Whether this is a node's internal client, to which no ACLs or quotas apply.
     pub(crate) is_node: bool,
-    /// The node that opened the connection, if it has declared this identity.
+    /// The node that opened the connection, if this identity was forwarded by a node.
     pub(crate) forwarded_by: Option<Arc<Peer>>,
 }
 

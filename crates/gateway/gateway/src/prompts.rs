@@ -1,4 +1,7 @@
-//! Remembers which silent leaders a connection has yet to be prompted to leave (ADR 41).
+//! Tracks whether a connection is due a metadata refresh hint (ADR 41).
+//!
+//! A hint is due after each fencing of a *silent leader*: a partition leader that stopped
+//! responding without closing its connections. `silent_leaders.rs` adds the hint to a response.
 
 use std::sync::Arc;
 
@@ -8,7 +11,8 @@ use tokio::sync::watch;
 use ottla_broker::{BrokerHandle, SilentLeader};
 use ottla_metadata::Image;
 
-/// Shared by the requests of one connection, because a prompt can become due while they wait.
+/// Tracks the silent leaders that one connection has not been sent a refresh hint about. Shared by
+/// the connection's requests, because a hint can become due while a request waits.
 #[derive(Clone)]
 pub(crate) struct Prompts(Arc<Mutex<watch::Receiver<Arc<Vec<SilentLeader>>>>>);
 
@@ -17,14 +21,15 @@ impl Prompts {
         Prompts(Arc::new(Mutex::new(broker.silent_leaders())))
     }
 
-    /// Returns the silent leaders once after each new one, when `image` shows its fencing.
+    /// Returns the silent leaders if a refresh hint is due. That is the case once after each new
+    /// silent leader, as soon as `image` shows that leader as fenced.
     pub(crate) fn take(
         &self,
         broker: &BrokerHandle,
         image: &Image,
     ) -> Option<Arc<Vec<SilentLeader>>> {
         let mut receiver = self.0.lock();
-        // Stale metadata could name a leader that is back.
+        // Send no hint from stale metadata: the silent leader may have come back.
         if !receiver.has_changed().unwrap_or(false) || broker.staleness().is_some() {
             return None;
         }

@@ -33,7 +33,7 @@ pub struct QuotaManager {
 /// The throttling state that a connection carries from one request to the next.
 #[derive(Default)]
 pub struct ConnectionThrottle {
-    /// A mute that the connection has not applied yet.
+    /// The end of a mute that the connection has not started yet. A muted connection is not read.
     pub mute_until: Option<Instant>,
     /// The end of the throttle time of a fetch whose records were withheld.
     fetch_due: Option<Instant>,
@@ -125,7 +125,8 @@ impl QuotaManager {
 }
 
 impl Throttle {
-    /// Records usage, and throttles the client if it is now over its quota. Returns whether it is.
+    /// Records usage, and throttles the client if it is now over its quota. Returns whether the
+    /// client is over its quota.
     pub fn charge(&self, kind: QuotaKind, amount: f64) -> bool {
         let delay = self.record(kind, amount);
         self.impose(kind, delay);
@@ -145,7 +146,7 @@ impl Throttle {
         self.limits[kind as usize].is_some()
     }
 
-    /// Runs `work` and records its duration, in percent of a second.
+    /// Runs `work` and charges its duration to the `request_percentage` quota (1 s counts as 100).
     pub fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
         let started = Instant::now();
         let output = work();
@@ -153,7 +154,8 @@ impl Throttle {
         output
     }
 
-    /// Returns the size limit of a Fetch response: one sample of the client's quota.
+    /// Returns the size limit of a Fetch response in bytes: the client's fetch quota times the
+    /// length of one quota window.
     #[allow(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -168,8 +170,9 @@ impl Throttle {
             })
     }
 
-    /// Charges fetched records, or returns `false` if the response must omit them. A client that
-    /// has waited out its throttle time gets them, so a batch above the burst size is delivered too.
+    /// Charges fetched bytes to the quota, or returns `false` if the response must omit the
+    /// records. A client that has waited out its throttle time always gets them, so that a batch
+    /// larger than the allowed burst is delivered too.
     pub fn admit_fetch(&self, bytes: usize) -> bool {
         if bytes == 0 {
             return true;

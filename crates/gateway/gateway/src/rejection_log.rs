@@ -59,8 +59,8 @@ struct RateLimit {
 }
 
 impl RateLimit {
-    /// Returns the number of warnings suppressed since the last one, or `None` to suppress this one
-    /// too.
+    /// Decides whether to log a warning. Returns how many warnings were suppressed since the last
+    /// logged warning, or `None` if this warning must be suppressed too.
     fn admit(&mut self, source: Source, now: Instant) -> Option<u64> {
         self.recent.retain(|(_, at)| now < *at + WINDOW);
         let repeated = self.recent.iter().any(|(known, _)| *known == source);

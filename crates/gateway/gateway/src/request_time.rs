@@ -1,6 +1,6 @@
 //! Measures the time that a request occupies a thread, for `request_percentage` (KIP-124).
 //!
-//! Only polls count, so waiting for replication or for new records is free.
+//! Only the time spent polling a request counts, not its waits for replication or new records.
 
 use std::{future::poll_fn, sync::Arc};
 

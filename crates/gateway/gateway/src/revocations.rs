@@ -1,7 +1,7 @@
 //! Ends the sessions of a SCRAM credential when it is deleted (guarantee `access-control`).
 //!
-//! A changed password ends none, so that it can be rotated while clients run. A request reads only
-//! a flag, which stays set if the user is created again.
+//! Changing a password ends no session, so that passwords can be rotated while clients run. Each
+//! request checks only a revocation flag, which stays set even if the user is created again.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ use ottla_types::{ScramMechanism, ScramUsers};
 
 type Credential = (Principal, ScramMechanism);
 
-/// One flag for each credential of the cluster metadata that has been used. Cheap to clone.
+/// A revocation flag for each SCRAM credential that a client has logged in with. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Revocations {
     metadata: MetadataCache,
@@ -35,11 +35,13 @@ impl Revocations {
         }
     }
 
-    /// Returns a flag that is set once the login's credential is deleted, if it can be.
+    /// Returns a flag that is set once the login's credential is deleted. Returns `None` if the
+    /// login used no SCRAM credential from the cluster metadata.
     pub(crate) fn watch(&self, login: &Login) -> Option<Arc<AtomicBool>> {
         let proof = login.scram.as_ref().filter(|proof| proof.is_stored)?;
         let credential = (login.principal.clone(), proof.mechanism);
-        // Both methods read the image under the lock, so neither acts on an older one.
+        // `watch` and `run` both load the image while holding the lock, so that neither acts on an
+        // older image than the other has seen.
         let mut flags = self.flags.lock();
         Some(if exists(self.metadata.load_full().scram(), &credential) {
             Arc::clone(flags.entry(credential).or_default())

@@ -9,8 +9,8 @@ use ottla_records::Record;
 
 /// A cached view of a schema registry, against which the gateway validates produced records.
 pub trait SchemaSource: fmt::Debug + Send + Sync {
-    /// Updates the cached schemas: with `current` to include every completed registration, and
-    /// otherwise if that is due.
+    /// Updates the cached schemas. With `current`, the cache includes every completed registration
+    /// afterwards. Without it, the cache is updated only if a periodic refresh is due.
     fn refresh(&self, current: bool) -> BoxFuture<'_, Result<(), RegistryUnavailable>>;
 
     /// Returns the check for the keys or values of one batch. It runs on a blocking thread.
@@ -32,13 +32,14 @@ pub enum RegistryUnavailable {
     Refresh { reason: String },
 }
 
-/// What a check needs to know about its batch and producer.
+/// What a record check needs to know about its batch and producer.
 #[derive(Clone, Copy)]
 pub struct BatchScope<'a> {
     pub topic: &'a str,
     /// Whether the producer has DESCRIBE on a topic, and so may see the schemas of its subjects.
     pub may_describe: &'a dyn Fn(&str) -> bool,
-    /// A check calls this every few milliseconds of work, and fails once it returns false.
+    /// A record check calls this after every few milliseconds of work, and stops with an error once
+    /// it returns `false`.
     pub proceed: &'a dyn Fn() -> bool,
 }
 

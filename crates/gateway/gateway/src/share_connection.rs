@@ -30,8 +30,9 @@ impl ShareConnection {
 
 impl Drop for ShareConnection {
     fn drop(&mut self) {
-        // A release would count as a failed delivery, although the consumer has done nothing wrong.
-        // The locks end with the broker, and the next leader delivers the records again.
+        // When this broker shuts down, do not release the session's records: that would count as a
+        // failed delivery, which the consumer is not to blame for. The record locks vanish with
+        // this broker, and the next leader delivers the records again.
         if !self.shutdown.is_cancelled() {
             self.shares.disconnect(self.id);
         }

@@ -29,9 +29,9 @@ pub(crate) async fn detect(stream: &mut Stream) -> Result<Protocol, Closed> {
     }
 }
 
-/// Connections over the client limits that may still turn out to be followers. A new one evicts the
-/// oldest, so silent connections can neither exhaust descriptors nor lock followers out (guarantee
-/// `bounded-resources`).
+/// Connections that exceed the connection limits, but may still turn out to be from followers. A
+/// new connection evicts the oldest, so connections that send nothing can neither exhaust file
+/// descriptors nor lock followers out (guarantee `bounded-resources`).
 #[derive(Default)]
 pub(crate) struct OverLimit {
     waiting: Mutex<VecDeque<oneshot::Sender<()>>>,
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_follower_evicts_the_oldest_silent_connection() {
+    async fn a_follower_over_the_connection_limit_evicts_the_oldest_undetected_connection() {
         let over_limit = OverLimit::default();
 
         let (_client, mut follower) = connection(PREFACE).await;

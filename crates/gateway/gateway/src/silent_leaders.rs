@@ -1,11 +1,13 @@
-//! Makes clients leave a frozen or unreachable leader before their own timeout (ADR 41).
+//! Makes clients switch away from a *silent leader* before their request timeout (ADR 41). A silent
+//! leader is frozen or unreachable, but has not closed its connections.
 //!
-//! After the controller has fenced such a leader, each older connection gets one prompt, in its
-//! next Produce or Fetch response. Of producers, only idempotent ones without transactions get it.
+//! After the controller has fenced such a leader, each connection that was already open gets one
+//! metadata refresh hint in its next Produce or Fetch response. A producer gets the hint only if it
+//! is idempotent and uses no transactions.
 //!
 //! # Invariants
 //! * No connection is closed, and no batch is rejected.
-//! * A prompted producer does what it would have done if the leader had been killed.
+//! * A producer that gets the hint behaves as if the leader's process had been killed.
 
 use std::sync::Arc;
 
@@ -25,17 +27,19 @@ use crate::{
     translate::{endpoints::endpoint, leader_hint::current_leader},
 };
 
-/// Clients that use older versions may not just refresh their metadata: kafkajs, for example, does
-/// not take the error for a sign of stale metadata.
+/// The oldest Fetch version that gets a refresh hint. Older clients may mishandle the hint's error
+/// code: kafkajs, for example, does not treat it as a sign of stale metadata.
 const FETCH_VERSION_MIN: i16 = 13;
-/// The libraries that the prompt is known not to harm (KIP-511). librdkafka would read on while it
-/// cannot commit to a frozen coordinator, and get all those records again (ADR 54).
+/// The client libraries (KIP-511 names) whose consumers get a refresh hint. librdkafka is excluded:
+/// it would keep consuming while it cannot commit to a frozen coordinator, and later consume those
+/// records again (ADR 54).
 const PROMPTED_CONSUMERS: [&str; 2] = ["apache-kafka-java", ottla_wire::CLIENT_SOFTWARE_NAME];
-/// The first version with leader hints (KIP-951).
+/// The first Produce version with leader hints (KIP-951).
 const PRODUCE_VERSION_MIN: i16 = 10;
 
-/// Fails one partition of a topic that lost a leader, which makes a consumer refresh its metadata
-/// and fetch the same offset again.
+/// Gives a consumer a metadata refresh hint, if one is due. The hint is a retriable error on one
+/// partition of a topic that had a silent leader. The consumer then refreshes its metadata and
+/// fetches the same offset again.
 pub(crate) fn prompt_consumer(
     cx: &RequestContext,
     image: &Image,
@@ -56,9 +60,12 @@ pub(crate) fn prompt_consumer(
     }
 }
 
-/// Adds a leader hint to the response's first partition, `id`, and lists the silent leaders with
-/// port 0. librdkafka closes its connection to a broker whose address changes, and then refreshes
-/// its metadata. An error is no substitute: librdkafka follows its hint without a refresh.
+/// Gives a producer a metadata refresh hint, if one is due: adds the current leader to the
+/// response's first partition, `id`, and lists each silent leader's endpoint with port 0.
+///
+/// librdkafka closes its connection to a broker whose address changes, and then refreshes its
+/// metadata. A leadership error would not work, because librdkafka follows the error's leader hint
+/// without a refresh.
 pub(crate) fn prompt_producer(
     cx: &RequestContext,
     image: &Image,

@@ -3,8 +3,8 @@
 //! Start at `clients.rs`.
 //!
 //! # Invariants
-//! * All state of a client belongs to its connection and ends with it, as in Kafka. So no client can
-//!   read or change another's by naming its instance id.
+//! * A client's telemetry state belongs to its connection and ends with it, as in Kafka. So a
+//!   client cannot read or change another client's state by sending that client's instance id.
 //! * Only subscribed metrics are kept, and their memory is charged to the client's tenant
 //!   (guarantee `tenant-fairness`).
 

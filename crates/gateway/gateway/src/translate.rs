@@ -1,5 +1,5 @@
-//! Translates between Kafka's vocabulary and the cluster's: errors to codes, names to partitions and
-//! addresses, configs to settings. The handlers here and in `ottla-admin` share it.
+//! Translates between Kafka's vocabulary and the cluster's: errors to codes, names to partitions
+//! and addresses, configs to settings. Shared by the handlers of this crate and of `ottla-admin`.
 //!
 //! # Invariants
 //! * Only [`error_code`] maps domain errors to Kafka error codes.

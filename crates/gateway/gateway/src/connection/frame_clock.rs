@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A frame gets one additional stall timeout for each multiple of this size.
+/// The time limit of a frame grows by one stall timeout for every this many bytes of its length.
 const BYTES_PER_LIMIT: usize = 16 << 20;
 
 /// Measures how long a connection has been receiving its current frame.

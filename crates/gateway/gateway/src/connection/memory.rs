@@ -1,15 +1,17 @@
 //! The memory of requests and unsent responses, shared fairly between tenants (guarantees
 //! `bounded-resources`, `tenant-fairness`).
 //!
-//! A large frame acquires its whole length once [`FREE_BYTES`] of it have arrived. A complete frame
-//! acquires the rest of what decoding needs. Large frames, large decoded forms and small requests
-//! have a budget each, so that a tenant's heartbeats never queue behind its own uploads.
+//! A large frame acquires memory for its whole length once [`FREE_BYTES`] of it have arrived. A
+//! complete frame then acquires the memory that decoding needs. Large frames, large decoded
+//! requests and small requests have separate budgets, so that a tenant's heartbeats never queue
+//! behind its own large Produce requests.
 //!
-//! A response is charged once the socket has not taken it. Its size is unknown until it exists, so
-//! the requests of a tenant that is over its share of responses do not run.
+//! A response is charged only if the socket does not accept it at once. Its size is unknown until
+//! it is built, so a tenant that is over its share of response memory has its requests paused.
 //!
 //! # Invariants
-//! * A request waits only for a later budget than it holds, so frames cannot deadlock.
+//! * A request acquires the frame budget before the others, and never waits for a budget while it
+//!   holds a part of that budget. So requests cannot deadlock.
 //! * A charge is capped at half of its budget. Two such charges never fit together, so each budget
 //!   is exceeded by at most one request.
 
@@ -29,14 +31,14 @@ use ottla_budget::{Budget, Lease, Tenant, Usage};
 
 /// Bytes of a partial frame that are read without a charge. Longer frames count as large.
 pub(crate) const FREE_BYTES: usize = 64 * 1024;
-/// A decoded form above this size counts as large.
+/// A request whose decoded size in bytes exceeds this limit counts as large.
 pub(crate) const LARGE_DECODED_BYTES: usize = 1 << 20;
 /// The memory of a request besides its frame and decoded form: its header, context and future.
 const REQUEST_BYTES: usize = 1024;
-/// The capacity that stands for no limit.
+/// The capacity of a budget that has no configured limit.
 const UNLIMITED_BYTES: usize = usize::MAX >> 4;
-/// How often a long poll checks whether its memory is needed. With the clients' default wait of
-/// 500 ms it never does.
+/// How often a long poll checks whether other requests wait for its memory. A fetch with the
+/// default `fetch.max.wait.ms` of 500 ms ends before the first check.
 const LONG_POLL_CHECK: Duration = Duration::from_millis(600);
 
 #[derive(Debug)]
@@ -45,7 +47,7 @@ pub(crate) struct MemoryBudget {
     decoded: Pool,
     small: Pool,
     responses: Pool,
-    /// What `responses` holds, readable without its lock.
+    /// The bytes charged to `responses`, in a counter that can be read without that budget's lock.
     unsent: AtomicUsize,
     is_limited: bool,
 }
@@ -85,7 +87,7 @@ impl Pool {
 }
 
 impl MemoryBudget {
-    /// Allows `bytes` for requests, and as much again for responses. `None` is no limit.
+    /// Allows `bytes` for requests, and another `bytes` for responses. `None` means no limit.
     pub(crate) fn new(bytes: Option<usize>) -> Arc<MemoryBudget> {
         let capacity = bytes.unwrap_or(usize::MAX).min(UNLIMITED_BYTES);
         Arc::new(MemoryBudget {
@@ -100,7 +102,8 @@ impl MemoryBudget {
 
     /// Waits until the tenant's long polls should respond early, to release their memory.
     pub(crate) async fn reclaiming(&self, tenant: &Tenant) {
-        // A notification would let any waiting request wake the long polls of all tenants.
+        // Poll instead of waiting for a notification, with which any waiting request could wake the
+        // long polls of all tenants.
         loop {
             tokio::time::sleep(LONG_POLL_CHECK).await;
             let pools = [&self.small, &self.decoded, &self.frames];
@@ -120,9 +123,9 @@ impl MemoryBudget {
 pub struct MemoryPermit {
     /// Covers a large frame, or a read buffer in which one is expected.
     frame: Option<Lease>,
-    /// Covers everything else.
+    /// Covers the decoded request, the fixed overhead and, if `frame` is `None`, the frame.
     rest: Option<Lease>,
-    /// The size of the decoded form, without the frame.
+    /// The size of the decoded request, without the frame.
     pub(super) decoded_bytes: usize,
 }
 
@@ -132,8 +135,9 @@ impl MemoryPermit {
     }
 }
 
-/// The memory of a connection besides its requests in flight. A `tenant` of `None` has not logged
-/// in and is not charged here: see `limits.rs`.
+/// The memory that a connection holds for the incoming frame and for unsent responses. Where a
+/// method gets a `tenant` of `None`, the client has not logged in, and `limits.rs` limits it
+/// instead.
 pub(super) struct ConnectionMemory {
     budget: Arc<MemoryBudget>,
     incoming: MemoryPermit,
@@ -184,7 +188,8 @@ impl ConnectionMemory {
         }
         self.cover_frame(tenant, frame_bytes)?;
         if self.budget.is_limited {
-            // This costs only address space, and avoids repeated copying as the buffer grows.
+            // Reserving the whole frame costs only address space, and avoids repeated copying as
+            // the buffer grows.
             inbox.reserve(missing_bytes);
         }
         Ok(desired_bytes.min(missing_bytes))
@@ -194,14 +199,16 @@ impl ConnectionMemory {
         let frames = &self.budget.frames;
         let held = self.incoming.frame.as_ref().map(Lease::amount);
         if held.is_none_or(|held| held < bytes.min(frames.charge_max)) {
-            // Release first: frames that held a part while they waited could deadlock.
+            // Release the smaller lease first. Connections that each held a part of the budget
+            // while waiting for more could deadlock.
             self.incoming.frame = None;
             self.incoming.frame = Some(frames.acquire(tenant, bytes)?);
         }
         Ok(())
     }
 
-    /// Acquires what a complete frame needs. `bytes` includes the frame and its decoded form.
+    /// Acquires the memory for a complete frame, or returns the lease to wait for. `bytes` is the
+    /// size of the frame plus its decoded request.
     pub(super) fn complete(
         &mut self,
         tenant: Option<&Tenant>,
@@ -211,7 +218,7 @@ impl ConnectionMemory {
         let Some(tenant) = tenant else { return Ok(()) };
         self.incoming.decoded_bytes = bytes.saturating_sub(frame_bytes);
         let mut rest_bytes = self.incoming.decoded_bytes + REQUEST_BYTES;
-        // A large frame lacks a lease if it came with the first read of an earlier one.
+        // A large frame has no lease if it arrived in the same socket read as an earlier frame.
         if frame_bytes <= FREE_BYTES || self.incoming.frame.is_none() {
             self.incoming.frame = None;
             rest_bytes += frame_bytes;
@@ -225,7 +232,8 @@ impl ConnectionMemory {
         Ok(())
     }
 
-    /// Takes the lease that [`Self::complete`] waited for, or else [`Self::grow`].
+    /// Stores a lease that was granted after a wait. `is_complete` is true if [`Self::complete`]
+    /// requested the lease, and false if [`Self::grow`] did.
     pub(super) fn on_granted(&mut self, lease: Lease, is_complete: bool) {
         if is_complete {
             self.incoming.rest = Some(lease);
@@ -239,8 +247,8 @@ impl ConnectionMemory {
         std::mem::take(&mut self.incoming)
     }
 
-    /// Waits until the tenant has memory for the response to a request of `request_bytes`. Most
-    /// responses are no larger than their request.
+    /// Waits until the tenant has memory for a response. The response's size is estimated as
+    /// `request_bytes`, because most responses are no larger than their request.
     pub(super) fn poll_response_memory(
         &mut self,
         cx: &mut Context<'_>,
@@ -257,7 +265,8 @@ impl ConnectionMemory {
                 .get_or_insert_with(|| responses.wait(tenant, bytes));
             let lease = ready!(awaited.as_mut().poll(cx));
             self.awaited = None;
-            // Many are granted at once, and the responses of the first may have used the share.
+            // Many waiting connections are granted leases at once. Check again, because the
+            // responses of those that ran first may have used up the tenant's share.
             if lease.is_within_share() {
                 break;
             }
@@ -270,7 +279,7 @@ impl ConnectionMemory {
         self.awaited.is_some()
     }
 
-    /// Charges the memory that the send queue now holds.
+    /// Sets the charge for unsent responses to `bytes`, the memory that the send queue now holds.
     pub(super) fn set_unsent(&mut self, tenant: Option<&Tenant>, bytes: usize) {
         let held = self.unsent.as_ref().map_or(0, Lease::amount);
         if held == bytes {
@@ -305,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_frame_is_not_copied_while_it_comes_in() {
+    fn a_large_frame_is_not_copied_while_it_is_received() {
         const FRAME_BYTES: usize = 20 << 20;
         let mut memory = ConnectionMemory::new(MemoryBudget::new(Some(2 * FRAME_BYTES)));
         let mut inbox = BytesMut::new();

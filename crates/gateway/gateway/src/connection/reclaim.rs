@@ -1,8 +1,9 @@
 //! Closes a connection that holds memory without using it while requests wait for memory (guarantee
 //! `tenant-fairness`).
 //!
-//! A connection is judged at the ticks of its timer, by what it has done since an earlier tick at
-//! which its memory was wanted already. One whose memory nobody wants is never closed here.
+//! The check runs on each tick of the connection's timer. It measures the connection's progress
+//! since an earlier tick at which other requests were already waiting for its memory. A connection
+//! is never closed here unless a request waits for its memory.
 
 use std::time::Duration;
 
@@ -13,12 +14,13 @@ use ottla_wire::Api;
 
 use super::{Connection, FREE_BYTES, Intake, Service};
 
-/// The interval between two checks, and how long another tenant waits for a connection.
+/// The interval between two checks. Also how long a stalled connection may hold memory that another
+/// tenant waits for.
 pub(super) const RECLAIM_CHECK: Duration = Duration::from_secs(1);
-/// How long a tenant's requests wait for one of its own clients to read or send.
+/// How long a stalled connection may hold memory that only its own tenant waits for.
 const OWN_CLIENT_WAIT: Duration = Duration::from_secs(5);
-/// A client must transfer this fraction of what it holds between two checks. A slower one could
-/// not finish within the clients' default `request.timeout.ms` of 30 s.
+/// Between two checks, a client must send or read 1/30 of the memory that its connection holds. A
+/// slower client could not finish within the default `request.timeout.ms` of 30 s.
 const PACE_DIVISOR: usize = 30;
 
 /// What must happen for a connection to release its memory.
@@ -29,7 +31,7 @@ enum Awaited {
     RequestCompletes,
 }
 
-/// The progress of a connection since it was last found to hold wanted memory.
+/// The progress of a connection since a check last found other requests waiting for its memory.
 #[derive(Default)]
 pub(super) struct Progress {
     since: Option<(Awaited, Instant)>,
@@ -46,7 +48,7 @@ impl<S: Service> Connection<S> {
             .chain(requests.flat_map(|request| request.permit.leases()))
     }
 
-    /// Returns whether the connection is checked every [`RECLAIM_CHECK`]. Most hold too little.
+    /// Returns whether the connection holds enough memory to be checked every [`RECLAIM_CHECK`].
     pub(super) fn is_watched(&self) -> bool {
         let held = self.leases().map(Lease::amount).sum::<usize>();
         held > FREE_BYTES || self.progress.since.is_some()
@@ -88,7 +90,8 @@ impl<S: Service> Connection<S> {
         now - since >= limit.min(self.settings.stall_limit)
     }
 
-    /// A producer that waits for the disk or for followers does not choose to hold its memory.
+    /// Returns whether the connection waits for the broker to finish a Produce request. It is not
+    /// closed for that, because the client is not to blame for a slow disk or slow followers.
     fn is_producing(&self) -> bool {
         match self.in_flight.front() {
             Some(oldest) => {

@@ -25,9 +25,8 @@ impl<S: Service> Connection<S> {
             let began = Instant::now();
             let bytes = oldest.bytes + oldest.permit.decoded_bytes;
             let memory = |cx: &mut Context<'_>| self.memory.poll_response_memory(cx, payer, bytes);
-            if (progress && began >= self.slice_end)
-                || oldest.slot.poll(cx, tenant, memory).is_pending()
-            {
+            let is_slice_over = progress && began >= self.slice_end;
+            if is_slice_over || oldest.slot.poll(cx, tenant, memory).is_pending() {
                 break;
             }
             let polled = oldest.response.as_mut().poll(cx);

@@ -38,7 +38,8 @@ pub(crate) trait Service: Send {
     /// Called when no more requests will be read. Requests in flight still run.
     fn on_closing(&mut self) {}
 
-    /// Returns the time until which a quota suspends reading, once for each throttle (KIP-219).
+    /// Returns the time until which a quota suspends reading (KIP-219). Each throttle is returned
+    /// only once.
     fn take_mute(&mut self) -> Option<Instant> {
         None
     }
@@ -48,7 +49,8 @@ pub(crate) trait Service: Send {
         None
     }
 
-    /// Returns the slots of which the last request needs one until its response exists.
+    /// Returns the budget from which the last request must hold a slot while its response is built,
+    /// if its API has such a budget.
     fn last_slots(&self) -> Option<&Budget> {
         None
     }

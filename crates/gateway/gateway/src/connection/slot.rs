@@ -1,9 +1,10 @@
 //! Limits how many requests of a tenant build a response of unknown size at a time (guarantee
 //! `tenant-fairness`).
 //!
-//! Such a request holds copies of stored state, which are charged only once the response exists.
-//! So it takes a slot before it begins, and then runs to its end even if its tenant has no memory
-//! for responses left. A request that waits for that memory neither holds nor awaits a slot.
+//! Such a request holds copies of stored state, which are not charged to the memory budget until
+//! the response is built. So the request takes a slot before it starts, and then runs to its end
+//! even if its tenant runs out of response memory. A request that is waiting for response memory
+//! neither holds a slot nor queues for one.
 
 use std::task::{Context, Poll, ready};
 
@@ -56,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_with_a_slot_finishes_and_one_without_memory_gets_none() {
+    fn a_request_takes_a_slot_only_with_response_memory_and_then_runs_to_its_end() {
         let slots = Budget::new("slots", 1);
         let tenant = Tenant::named("a");
         let runs = |slot: &mut ResponseSlot, memory: Poll<()>| {

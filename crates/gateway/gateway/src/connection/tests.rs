@@ -207,7 +207,7 @@ async fn responses_leave_in_request_order_and_later_requests_are_admitted_meanwh
 }
 
 #[tokio::test]
-async fn a_long_admission_is_dropped_when_its_client_leaves() {
+async fn a_request_in_a_long_admission_is_dropped_when_its_client_disconnects() {
     let mut fixture = fixture(settings(), None).await;
     fixture.send(b"a1").await;
     fixture.calls_reach(1).await;
@@ -247,7 +247,7 @@ async fn in_flight_requests_are_limited() {
 }
 
 #[tokio::test]
-async fn the_next_request_waits_for_the_admission_of_the_one_before() {
+async fn a_request_is_not_read_until_the_previous_request_is_admitted() {
     let mut fixture = fixture(settings(), None).await;
     fixture.send(b"a1").await;
     fixture.send(b"2").await;
@@ -348,7 +348,7 @@ async fn idle_and_stalled_connections_are_closed() {
     assert_eq!(waiting.receive().await, b"w1");
 }
 
-/// `bounded-resources`: a frame has a deadline even if the client keeps sending single bytes.
+/// A frame has a deadline even if the client keeps sending single bytes.
 #[tokio::test]
 async fn a_frame_that_trickles_is_closed_at_its_deadline() {
     let quick = ConnectionSettings {

@@ -28,7 +28,8 @@ impl<S: Service> Connection<S> {
                 return Poll::Ready(Closed::LoginTimeout);
             }
             let inactive_for = now.duration_since(self.last_progress);
-            // A short admission finishes, because a producer with acks=0 may close after its write.
+            // Abandon an admission for a client that has left, but only after `RECLAIM_CHECK`: a
+            // producer with acks=0 may close right after its write, and expects it to be appended.
             if matches!(self.intake, Intake::Admitting(..))
                 && inactive_for >= RECLAIM_CHECK
                 && transport::is_closed_by_peer(&self.stream)
@@ -51,14 +52,10 @@ impl<S: Service> Connection<S> {
             if self.is_hoarding(now, reading) {
                 return Poll::Ready(Closed::Reclaimed);
             }
-            let idle = self.in_flight.is_empty()
+            let is_idle = self.in_flight.is_empty()
                 && matches!(self.intake, Intake::Reading | Intake::Muted(_));
-            if idle
-                && self
-                    .settings
-                    .idle_limit
-                    .is_some_and(|limit| inactive_for >= limit)
-            {
+            let idle_limit = self.settings.idle_limit;
+            if is_idle && idle_limit.is_some_and(|limit| inactive_for >= limit) {
                 return Poll::Ready(Closed::Idle);
             }
             self.timer

@@ -8,17 +8,18 @@ use ottla_wire::Api;
 
 use crate::metrics::{GatewayMetrics, Stage};
 
-/// Maximum number of unsent responses that are timed. The latency of others ends when they are ready.
+/// Maximum number of unsent responses that are timed. For any further response, the measured
+/// latency ends when it is ready instead of when it is sent.
 const RESPONSES_MAX: usize = 256;
 
-/// The stages of one request until its response is ready.
+/// Measures the latency stages of one request until its response is ready.
 #[derive(Clone, Copy)]
 pub(super) struct RequestTimer {
     pub(super) api: Option<Api>,
     received: Instant,
-    /// The end of the time that is already assigned to a stage.
+    /// The time up to which the request's latency has been assigned to a stage.
     measured: Instant,
-    /// Whether the request is being worked on, so that waiting is no longer queueing.
+    /// Whether handling has started. From then on, waiting counts as remote time, not queue time.
     is_started: bool,
     queued: Duration,
     local: Duration,
@@ -37,7 +38,7 @@ impl RequestTimer {
     }
 
     pub(super) fn on_admitted(&mut self, api: Option<Api>, now: Instant) {
-        // Only Produce does not wait for the earlier requests of its connection.
+        // Produce starts on admission. Other APIs queue behind the connection's earlier requests.
         self.api = api;
         self.is_started = api == Some(Api::Produce);
         self.local += now - self.measured;
@@ -55,11 +56,11 @@ impl RequestTimer {
     }
 }
 
-/// The responses in a connection's send queue, oldest first.
+/// Measures how long the responses in a connection's send queue wait, oldest first.
 #[derive(Default)]
 pub(super) struct ResponseTimers {
     responses: VecDeque<Unsent>,
-    /// The sum of their sizes.
+    /// The total size of `responses`.
     bytes: usize,
 }
 
@@ -68,12 +69,13 @@ struct Unsent {
     bytes: usize,
     received: Instant,
     ready: Instant,
-    /// When it became the first in the queue.
+    /// When this response reached the front of the send queue.
     started: Instant,
 }
 
 impl ResponseTimers {
-    /// Records a request whose response has brought the send queue from `before` to `after` bytes.
+    /// Records the latency of a request whose response is ready. `before` and `after` are the size
+    /// of the send queue in bytes without and with that response.
     pub(super) fn on_ready(
         &mut self,
         request: &RequestTimer,
@@ -104,7 +106,8 @@ impl ResponseTimers {
         self.bytes = self.bytes.max(after);
     }
 
-    /// Records the responses that have left a send queue which still holds `unsent` bytes.
+    /// Records the latency of the responses that are now fully written. `unsent` is the number of
+    /// bytes left in the send queue.
     pub(super) fn on_written(&mut self, unsent: usize, now: Instant, metrics: &GatewayMetrics) {
         while let Some(first) = self.responses.front()
             && self.bytes - first.bytes >= unsent
@@ -129,7 +132,7 @@ mod tests {
     use crate::LATENCY_BUCKETS_SECONDS;
 
     #[test]
-    fn pipelined_requests_wait_in_different_stages() {
+    fn latency_of_pipelined_requests_is_split_into_stages() {
         let apis = [Api::Produce, Api::Fetch];
         let metrics = GatewayMetrics::new(Vec::new(), apis);
         let received = Instant::now();

@@ -26,15 +26,15 @@ pub(super) fn try_read(
     cx: &mut Context<'_>,
     buffer: &mut impl BufMut,
 ) -> io::Result<usize> {
-    // Unlike `TcpStream::try_read_buf`, this takes a short read as the end of the available bytes,
-    // which saves a system call per request.
+    // Unlike `TcpStream::try_read_buf`, `poll_read_buf` concludes from a short read that the socket
+    // is drained, which saves a system call per request.
     match tokio_util::io::poll_read_buf(Pin::new(stream), cx, buffer) {
         Poll::Ready(read) => read,
         Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
     }
 }
 
-/// Returns whether the peer has closed its side, even if unread data precedes that.
+/// Returns whether the peer has closed its side of the socket, even if unread data remains.
 pub(super) fn is_closed_by_peer(stream: &Stream) -> bool {
     let ready = stream.tcp().ready(Interest::READABLE).now_or_never();
     ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))

@@ -1,8 +1,9 @@
 //! Shares the network threads between tenants (guarantee `tenant-fairness`).
 //!
-//! A connection that has used up a time slice waits for a turn before each further one, until its
-//! work fits into a slice again. A tenant has no more turns at a time than there are threads, so
-//! however many busy connections it has, a request of another tenant waits for about one slice.
+//! A connection that has used up its time slice must acquire a *turn* from a fair queue before each
+//! further slice, until its work fits into one slice again. A tenant holds at most as many turns as
+//! there are threads. So however many busy connections a tenant has, a request of another tenant
+//! waits for about one slice.
 
 use std::{
     future::poll_fn,
@@ -42,14 +43,16 @@ impl<S: Service> Connection<S> {
             if let Some(tenant) = self.service.tenant().cloned() {
                 turn = Some(self.settings.turns.acquire(&tenant, 1).await);
             }
-            // Tokio polls the sockets only when it has no task to run, or after 61 tasks.
+            // Yield, so that Tokio notices other ready sockets. It polls them only when it has no
+            // task to run, or after 61 tasks.
             tokio::task::yield_now().await;
         };
         transport::close(&mut self.stream);
         closed
     }
 
-    /// Yields `None` if the slice has ended first.
+    /// Serves the connection for one time slice. Returns `Ready(Some(reason))` if the connection
+    /// has closed, and `Ready(None)` if the slice ended with work left.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Closed>> {
         self.slice_end = Instant::now() + SLICE;
         self.poll_shutdown(cx);

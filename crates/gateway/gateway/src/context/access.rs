@@ -31,12 +31,13 @@ impl RequestContext {
         self.enforce(operation, resource, |decision| decision)
     }
 
-    /// Requires ALTER on the cluster from an ACL or `super.users`, for a change with which the
-    /// client could act as a node or as another user.
+    /// Requires ALTER on the cluster, granted by an ACL or `super.users` and not merely by
+    /// `allow.everyone.if.no.acl.found`. Used for changes that would let the client act as a node
+    /// or as another user.
     ///
     /// # Errors
-    /// Returns CLUSTER_AUTHORIZATION_FAILED if there is an authorizer and neither grants the
-    /// operation.
+    /// Returns CLUSTER_AUTHORIZATION_FAILED if there is an authorizer and no ACL or `super.users`
+    /// entry grants the operation.
     pub fn authorize_delegation(&self) -> Result<(), ErrorCode> {
         self.enforce(Operation::Alter, Resource::CLUSTER, |decision| {
             decision.without_fallback()
@@ -63,7 +64,8 @@ impl RequestContext {
         Err(error_code::denied(resource.kind))
     }
 
-    /// Returns whether an operation is allowed. For filters and alternatives, so nothing is logged.
+    /// Returns whether an operation is allowed, without auditing a denial. Used to filter listings,
+    /// and where another permission would also do.
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.authorizer().is_none_or(|authorizer| {
             authorizer
@@ -79,8 +81,8 @@ impl RequestContext {
         })
     }
 
-    /// Applies the route's `each` rule to one item of the request. A resource type that the rule
-    /// does not name is denied.
+    /// Requires the permission that the API needs on each item of a request (the `each` rule of its
+    /// route). A resource type that the rule does not name is denied.
     ///
     /// # Errors
     /// Returns the resource type's authorization error if the item is denied.
@@ -91,13 +93,14 @@ impl RequestContext {
         }
     }
 
-    /// Returns whether the route's `each` rule allows an item, without logging a denial.
+    /// Returns whether the client has the API's per-item permission on `resource`, without auditing
+    /// a denial.
     pub fn allows_item(&self, resource: Resource<'_>) -> bool {
         self.item_operation(resource)
             .is_some_and(|operation| self.allows(operation, resource))
     }
 
-    /// Removes the items that the route's `each` rule denies, and returns them.
+    /// Removes and returns the items on which the client lacks the API's per-item permission.
     pub fn take_denied<T>(
         &self,
         items: &mut Vec<T>,
@@ -139,7 +142,8 @@ impl RequestContext {
         }
     }
 
-    /// Authorizes a topic of an offset commit. With an `id`, it is looked up and `name` is set.
+    /// Authorizes a topic of an offset commit. If the request gives a topic `id`, looks the topic
+    /// up and stores its name in `name`.
     pub(crate) fn name_topic(
         &self,
         image: &Image,

@@ -1,4 +1,4 @@
-//! What a gateway is in front of: a broker, or a controller for administration only (KIP-919).
+//! The node that a gateway serves: a broker, or a controller with admin APIs only (KIP-919).
 
 use std::sync::Arc;
 
@@ -40,7 +40,8 @@ impl Role {
     }
 }
 
-/// The first four methods are for the APIs that only brokers serve.
+/// `broker`, `groups`, `transactions` and `shares` panic on a controller. Only handlers of APIs
+/// that controllers do not serve may call them.
 impl RequestContext {
     pub fn broker(&self) -> &BrokerHandle {
         &self.shared.role.parts().broker
@@ -80,7 +81,8 @@ impl RequestContext {
         self.shared.metadata.image_until(predicate, deadline).await
     }
 
-    /// Writes a command to the metadata log in one of the tenant's slots. Returns its index too.
+    /// Writes a command to the metadata log, and returns its log index and its outcome. The call
+    /// holds one of the tenant's slots for controller calls.
     ///
     /// # Errors
     /// Fails if the command is too large to send, or if no slot becomes free or no active

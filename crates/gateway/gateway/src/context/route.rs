@@ -29,7 +29,7 @@ pub struct Route {
 /// Decodes a request body and returns the work that produces its response.
 type Admit = fn(RequestContext, BytesMut) -> Result<Call<File>, DecodeError>;
 
-/// The parts of [`routes!`](crate::routes).
+/// Helpers for the expansion of [`routes!`](crate::routes).
 #[doc(hidden)]
 impl Route {
     pub const fn new(
@@ -69,8 +69,10 @@ impl Route {
 pub(crate) struct Routes(pub(crate) Vec<&'static Route>);
 
 impl Routes {
+    /// Merges the gateway's own routes with those of the admin APIs.
+    ///
     /// # Panics
-    /// If an API has two rows, or a version that `ottla-wire` cannot decode.
+    /// If an API has two routes, or a version that `ottla-wire` cannot decode.
     pub(crate) fn join(own: &'static [Route], mut rows: Vec<&'static Route>) -> Routes {
         rows.extend(own);
         rows.sort_by_key(|route| route.api);
@@ -94,18 +96,18 @@ impl Routes {
 pub trait Administration: Any + Send + Sync {
     fn routes(&self) -> Vec<&'static Route>;
 
-    /// Runs once the broker is live, before a listener opens.
+    /// Runs once after the broker is unfenced, before a listener accepts clients.
     fn prepare<'a>(&'a self, broker: &'a BrokerHandle) -> BoxFuture<'a, ()>;
 
-    /// Creates topics with the permissions and the quota of another request.
+    /// Creates topics on behalf of the request `cx`, with its client's permissions and quota.
     fn create_topics<'a>(
         &self,
         cx: &'a RequestContext,
         request: CreateTopicsRequest,
     ) -> BoxFuture<'a, CreateTopicsResponse>;
 
-    /// Returns the work that creates a topic which a client has asked for, or `None` if the client
-    /// must ask again (`auto.create.topics.enable`).
+    /// Returns a future that auto-creates the topic `name` (`auto.create.topics.enable`), or `None`
+    /// if the creation cannot start now and the client must retry.
     fn auto_create(&self, cx: &RequestContext, name: &str) -> Option<BoxFuture<'static, ()>>;
 }
 

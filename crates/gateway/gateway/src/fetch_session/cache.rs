@@ -20,12 +20,13 @@ use super::{
 /// Maximum partitions per fetch session, so that incremental requests cannot grow it without bound
 /// (guarantee `bounded-resources`).
 const PARTITIONS_MAX: usize = 250_000;
-/// The memory of all fetch sessions.
+/// Maximum memory of all fetch sessions together.
 const BYTES_MAX: usize = 256 << 20;
-/// A session with more failed partitions is not kept. Otherwise every small request on it would cost
-/// as much as a large one, for partitions that need not exist or be readable.
+/// A session with more failed partitions than this is dropped. Failed partitions are in every
+/// response, so a client could otherwise get large responses to tiny requests by listing partitions
+/// that do not exist.
 const FAILED_MAX: usize = 1_000;
-/// The length of the longest valid topic name. A session with a longer one is not kept.
+/// The length of the longest valid topic name. A session that names a longer topic is dropped.
 const NAME_BYTES_MAX: usize = 249;
 /// The session epoch of a sessionless fetch request.
 const FINAL_EPOCH: i32 = -1;
@@ -90,7 +91,7 @@ enum Kind {
 /// The fetch session cache, limited to `max.incremental.fetch.session.cache.slots` sessions.
 pub(crate) struct FetchSessions {
     hasher: RandomState,
-    /// May be locked while a session is, but not the other way round.
+    /// Lock order: a session first, then the table.
     table: Mutex<Table>,
 }
 
@@ -134,7 +135,8 @@ impl FetchSessions {
             return Ok(FetchContext { partitions, kind });
         }
         let shared = self.find(session_id, owner).ok_or(SessionError::NotFound)?;
-        // The table is not locked meanwhile, because a large update would delay every fetch.
+        // The table is unlocked while the session is updated, because a large update would delay
+        // every other fetch.
         let mut session = shared.lock();
         if session.next_epoch != session_epoch {
             return Err(SessionError::InvalidEpoch);

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use ottla_wire::TopicKey;
 
-/// The memory of a session without its partitions: its slot, and the first nodes of its maps.
+/// Estimated memory of a session without its partitions: its table entry and its empty maps.
 const SESSION_BYTES: usize = 2048;
-/// The memory of a partition without its topic name: about 300 bytes in the two maps, and its copies
-/// in a waiting fetch.
+/// Estimated memory of a session's partition, without the topic name: about 300 bytes in the
+/// session's two maps, plus the copies in a waiting fetch.
 const PARTITION_BYTES: usize = 512;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,4 +1,4 @@
-//! The fetch sessions of a broker, what each tenant holds of them, and the choice of evictions.
+//! The table of a broker's fetch sessions. It tracks each tenant's usage and chooses what to evict.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -42,7 +42,8 @@ impl Table {
         }
     }
 
-    /// Adds a session under an unused id. Returns `false` if no eviction is allowed that it needs.
+    /// Adds a session under an unused id, and evicts other sessions if the cache is full. Returns
+    /// `false` if the session does not fit and no other session may be evicted.
     pub(crate) fn insert(&mut self, id: i32, slot: Slot) -> bool {
         while self.sessions.len() >= self.slots_max || slot.bytes > self.bytes_free {
             let needs_bytes = slot.bytes > self.bytes_free;

@@ -45,7 +45,7 @@ pub(super) struct Acceptor {
     over_limit: OverLimit,
     shared: Arc<Shared>,
     own_rate: ConnectionRate,
-    /// The creation rate of all listeners together.
+    /// Limits the connection creation rate of all listeners together.
     rate: Arc<ConnectionRate>,
     pub(super) shutdown: CancellationToken,
 }
@@ -172,7 +172,8 @@ impl Acceptor {
         }
     }
 
-    /// Serves a connection whose TLS handshake, if any, a controller's gate has done.
+    /// Serves a connection that a controller's listener has accepted and, with TLS, already
+    /// decrypted.
     pub(super) fn adopt(self: &Arc<Self>, stream: Stream, principal: Principal) {
         let Ok(address) = stream.tcp().peer_addr() else {
             return;
@@ -196,7 +197,8 @@ impl Acceptor {
             .spawn(async move { this.serve(routed, address, slot).await });
     }
 
-    /// Returns whether a connection is charged to its principal, and not to its address.
+    /// Returns whether this listener authenticates clients. If so, a connection is charged to its
+    /// principal instead of its address.
     fn needs_login(&self) -> bool {
         self.security.protocol() != SecurityProtocol::Plaintext
     }
@@ -272,8 +274,8 @@ impl Acceptor {
         tracing::debug!(reason = %closed, "connection closed");
     }
 
-    /// Returns the socket of a Kafka client once the connection rate allows it; `None` if the socket
-    /// went to replication, or too many connections are already delayed.
+    /// Returns the socket of a Kafka client once the connection rate allows it; `None` if the
+    /// socket went to replication, or too many connections are already delayed.
     async fn route(
         &self,
         stream: TcpStream,
@@ -302,7 +304,9 @@ impl Acceptor {
         Ok(Some((stream, principal)))
     }
 
-    /// Waits for the `rates` of the broker and the listener. `false` if the connection must close.
+    /// Delays a new connection as its IP's quota and the creation rate limits require. `rates`
+    /// holds the broker's and the listener's limit. Returns `false` if the connection must be
+    /// closed.
     async fn wait_for_rate(&self, address: SocketAddr, rates: [usize; 2]) -> bool {
         let quotas = self.shared.metadata.load().quotas.clone();
         if !self
@@ -317,7 +321,8 @@ impl Acceptor {
         let network = &self.shared.config.server.network;
         let delayed_max = network.socket_listen_backlog_size.unsigned_abs();
         let admit = |rate: &ConnectionRate, limit| rate.admit(Instant::now(), limit, delayed_max);
-        // The listener comes first, so that the connections it refuses do not use the broker's rate.
+        // Check the listener's limit first, so that a connection which it refuses does not count
+        // against the broker's limit.
         let delay = admit(&self.own_rate, rates[1]);
         let Some(delay) = delay.and_then(|own| Some(own.max(admit(&self.rate, rates[0])?))) else {
             self.count_over_limit(address);
@@ -353,7 +358,8 @@ impl Acceptor {
         Ok(((stream, principal), detected.map_err(|_| Closed::Idle)??))
     }
 
-    /// A handshake takes a millisecond of CPU time, and a thousand clients can reconnect together.
+    /// Performs the TLS handshake, if any, on a blocking thread. A handshake takes a millisecond of
+    /// CPU time, and a thousand clients can reconnect at once.
     async fn secure(
         &self,
         socket: TcpStream,

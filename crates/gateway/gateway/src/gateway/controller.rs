@@ -36,7 +36,7 @@ pub(super) const APIS: [Api; 22] = [
     Api::AddRaftVoter,
     Api::RemoveRaftVoter,
 ];
-/// These are small, because a combined node has its broker's limits as well.
+/// A controller's connection limits are low, because on a combined node they add to the broker's.
 pub(super) const CONNECTIONS_MAX: usize = 32;
 pub(super) const LOGINS_MAX: usize = 256;
 const REQUEST_BYTES_MAX: usize = 4 << 20;
@@ -46,7 +46,7 @@ const REQUEST_BYTES_MAX: usize = 4 << 20;
 pub struct ControllerGateway {
     gateway: Gateway,
     security: Arc<ListenerSecurity>,
-    /// The open connections share it.
+    /// Shared by the open connections, so its reference count shows whether there are any.
     acceptor: Option<Arc<Acceptor>>,
 }
 
@@ -70,8 +70,8 @@ impl ControllerGateway {
         }
     }
 
-    /// Serves a connection after its TLS handshake, if any. The link's metadata must have caught up,
-    /// or ACLs could be missing.
+    /// Serves a connection after its TLS handshake, if any. The controller client's metadata must
+    /// have caught up, or ACLs could be missing.
     pub fn serve(&mut self, stream: Stream, principal: Principal) {
         let acceptor = self.acceptor.get_or_insert_with(|| {
             Acceptor::new(

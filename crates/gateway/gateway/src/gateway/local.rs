@@ -31,7 +31,8 @@ impl Gateway {
         let serving = async move {
             shared.role.parts().broker.wait_live().await;
             while let Some(socket) = sockets.recv().await {
-                // A connection uses only system calls that work on every stream socket.
+                // Treating the Unix socket as a `TcpStream` is safe, because a connection uses only
+                // system calls that work on every stream socket.
                 match TcpStream::from_std(OwnedFd::from(socket).into()).map(Stream::Plain) {
                     Ok(stream) => {
                         let handlers =

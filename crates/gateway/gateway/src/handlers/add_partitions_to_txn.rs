@@ -80,7 +80,8 @@ fn respond(
     AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(rows.collect())
 }
 
-/// Adds partitions on this broker's coordinator, for AddPartitionsToTxn or AddOffsetsToTxn.
+/// Adds partitions to a transaction that this broker coordinates, for AddPartitionsToTxn or
+/// AddOffsetsToTxn.
 pub(super) async fn add(
     cx: &RequestContext,
     transactional_id: &str,

@@ -42,7 +42,8 @@ pub(super) async fn handle(
         return failed(ErrorCode::InvalidRequest);
     }
     let image = cx.image();
-    // The client's metadata has another cluster or node at this address (KIP-1242).
+    // The client expected another cluster or node at this address, so its metadata is stale
+    // (KIP-1242).
     if let Some(cluster_id) = &request.cluster_id
         && (image.cluster_id.as_deref() != Some(cluster_id)
             || request.node_id != cx.node_id().get())
@@ -80,7 +81,7 @@ pub(super) async fn handle(
             .with_min_version_level(*level)
             .with_max_version_level(*level)
     });
-    // A declared identity gets here only if `forwarding::check` has accepted it.
+    // Echo a forwarded identity to confirm it. `forwarding::check` has already accepted it.
     let identity = Identity::from_fields(&request.unknown_tagged_fields);
     response
         .with_unknown_tagged_fields(

@@ -20,7 +20,7 @@ use ottla_wire::{
 use super::membership;
 use crate::{context::RequestContext, pattern, translate::Rejection};
 
-/// Maximum number of partitions that a member may report, which bounds the memory for their set.
+/// Maximum number of partitions that a member may report as owned, to bound the request's memory.
 const OWNED_MAX: usize = 200_000;
 
 pub(super) async fn handle(cx: &RequestContext, request: Request) -> Response {
@@ -35,7 +35,8 @@ pub(super) async fn handle(cx: &RequestContext, request: Request) -> Response {
 
 async fn serve(cx: &RequestContext, mut request: Request) -> Result<Response, Rejection> {
     if cx.version() == 0 && request.member_epoch == JOIN_EPOCH && request.member_id.is_empty() {
-        request.member_id = Uuid::new_v4().to_string().into(); // From v1 the client does (KIP-1082).
+        // From version 1 on, the client generates its member id (KIP-1082).
+        request.member_id = Uuid::new_v4().to_string().into();
     }
     let (mut beat, interval_ms) = parse(cx, &request)?;
     if let Some(regex) = &request.subscribed_topic_regex
@@ -67,7 +68,8 @@ async fn serve(cx: &RequestContext, mut request: Request) -> Result<Response, Re
         .with_assignment(assignment))
 }
 
-/// Validates the request, and returns it without its pattern, and the heartbeat interval.
+/// Validates and converts the request, except for its subscription pattern, which the caller
+/// resolves. Also returns the heartbeat interval in milliseconds.
 fn parse(cx: &RequestContext, request: &Request) -> Result<(TopicHeartbeat, i32), Rejection> {
     let epoch = request.member_epoch;
     let instance = request.instance_id.as_deref();

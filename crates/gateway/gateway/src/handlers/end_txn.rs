@@ -1,5 +1,5 @@
-//! EndTxn: commits or aborts a transaction. Responds once the decision is durable; the markers
-//! follow.
+//! EndTxn: commits or aborts a transaction. Responds once the decision is durable. The transaction
+//! markers are written afterwards.
 
 use ottla_coordinator_runtime::transactions::EndTxn;
 use ottla_wire::messages::{EndTxnRequest, EndTxnResponse, ProducerId};

@@ -104,7 +104,9 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
     outcome(cx, session_id, rows)
 }
 
-/// Returns the error for a deleted topic of a session. Kafka's sessions remember its name.
+/// Returns the error for a topic that was deleted while it was in a fetch session, or `None` if no
+/// deletion is known. Kafka does not return UNKNOWN_TOPIC_ID in this case, because its sessions
+/// remember the topic's name.
 #[cold]
 fn gone_in_session(cx: &RequestContext, topic: &TopicKey) -> Option<ErrorCode> {
     let (TopicKey::Id(id), image) = (topic, cx.image()) else {
@@ -293,8 +295,8 @@ async fn read(
     rows.collect()
 }
 
-/// Long-polls until the deadline, but returns early if its memory is needed, or its session no
-/// longer accounts for it (guarantee `bounded-resources`).
+/// Long-polls until the deadline. Returns early if other requests wait for this request's memory,
+/// or if its fetch session is evicted or starts another fetch (guarantee `bounded-resources`).
 async fn long_poll(
     cx: &RequestContext,
     context: &FetchContext,
@@ -310,7 +312,8 @@ async fn long_poll(
     cx.broker().fetch(request(cx.arrived)).await
 }
 
-/// Looks up the partitions. Those of a session are authorized again on every fetch.
+/// Authorizes and looks up the partitions. The partitions of a fetch session are authorized again
+/// on every fetch, because ACLs may have changed.
 fn resolve(
     cx: &RequestContext,
     image: &Image,
@@ -355,7 +358,8 @@ fn row(image: &Image, version: i16, index: i32, outcome: FetchResult, committed_
     match outcome.result {
         Ok(fetched) => fetched_row(index, fetched, committed_only),
         Err(error) => {
-            // This response has its own encoder, which replaces no codes.
+            // Adapt the error code to the API version here, because Fetch responses bypass
+            // `RequestContext::respond`.
             let code = error_code::for_api(Api::Fetch, version, error_code::fetch(&error));
             let mut row = error_row(index, code);
             if matches!(
@@ -460,7 +464,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_of_zero_is_an_unknown_id_and_never_a_name() {
+    fn a_zero_topic_id_is_unknown_and_does_not_fall_back_to_the_topic_name() {
         let topic = FetchTopic::default().with_partitions(vec![FetchPartition::default()]);
         let request = FetchRequest::default().with_topics(vec![topic]);
         let (key, _) = params(&request, true).remove(0);

@@ -119,8 +119,9 @@ fn group_of_share_key(key: &str) -> Option<&str> {
     (is_valid && !group_id.trim().is_empty()).then_some(group_id)
 }
 
-/// Returns the coordinator of a transactional id. If its replica stream has just broken, waits for
-/// the election, so that the client does not back off from a dead broker (ADR 4).
+/// Returns the coordinator of a transactional id. If the replica stream from that broker has just
+/// broken, waits briefly for a new coordinator, so that the client is not sent to a dead broker and
+/// does not back off (ADR 4).
 async fn transaction_coordinator(cx: &RequestContext, key: &str) -> Option<BrokerId> {
     let coordinator = cx.transactions().coordinator();
     coordinator

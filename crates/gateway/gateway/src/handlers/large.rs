@@ -1,5 +1,5 @@
-//! Chooses the requests that would occupy a network thread for too long (guarantee
-//! `tenant-fairness`).
+//! Decides which requests run on a blocking thread, because they would occupy a network thread for
+//! too long (guarantee `tenant-fairness`).
 
 use bytes::Bytes;
 
@@ -10,18 +10,19 @@ use crate::{
     budgets::is_bulk_description, connection::LARGE_DECODED_BYTES, context::RequestContext,
 };
 
-/// The most topics and partitions of a Metadata response that a network thread builds.
+/// Maximum number of topics plus partitions in a Metadata response that is built on a network
+/// thread.
 const METADATA_ROWS_MAX: usize = 5_000;
 
 /// Returns whether a request is large, or can be expected to have a large response.
 pub(super) fn is_large(cx: &RequestContext, body: &[u8], decoded_bytes: usize) -> bool {
     let api = cx.header.api;
     match api {
-        // It checks the caller's right to each event of the history, which takes milliseconds.
+        // DescribeEvents authorizes every event of the history, which takes milliseconds.
         Api::DescribeEvents => true,
-        // These compile patterns, decompress, or visit every connection.
+        // These APIs compile regular expressions, decompress data, or visit every connection.
         Api::GetTelemetrySubscriptions | Api::PushTelemetry | Api::DescribeClients => true,
-        // Each group can add a topology description of megabytes.
+        // From version 1 on, each described group can have a topology description of megabytes.
         Api::StreamsGroupDescribe if cx.version() >= 1 => true,
         _ if decoded_bytes > decoded_bytes_max(api) => true,
         _ => api == Api::Metadata && has_many_rows(cx, body),
@@ -31,13 +32,13 @@ pub(super) fn is_large(cx: &RequestContext, body: &[u8], decoded_bytes: usize) -
 fn decoded_bytes_max(api: Api) -> usize {
     match api {
         Api::OffsetFetch => 16 << 10,
-        // Each config is validated, and an unknown key is compared with all known ones.
+        // These APIs validate each config, and compare an unknown key with all known keys.
         Api::CreateTopics | Api::AlterConfigs | Api::IncrementalAlterConfigs => 16 << 10,
-        // Each item waits for its line in the audit log.
+        // These APIs write a line to the audit log for each item, which can block.
         Api::DeleteGroups | Api::DeleteRecords | Api::DeleteTopics | Api::CreatePartitions => {
             2 << 10
         }
-        // About 20 resources of DescribeConfigs, each of which is answered with kilobytes.
+        // 2 KiB holds about 20 DescribeConfigs resources, each with a description of several KiB.
         _ if is_bulk_description(api) => 2 << 10,
         _ => LARGE_DECODED_BYTES,
     }
@@ -45,10 +46,13 @@ fn decoded_bytes_max(api: Api) -> usize {
 
 fn has_many_rows(cx: &RequestContext, body: &[u8]) -> bool {
     let request = decode_request::<MetadataRequest>(cx.version(), Bytes::copy_from_slice(body));
-    let (Ok(request), image, mut rows) = (request, cx.image(), 0) else {
+    let Ok(request) = request else {
         return false;
     };
-    // Hidden topics do not count, so that the response time does not reveal them.
+    let image = cx.image();
+    let mut rows = 0;
+    // Topics that the client may not describe do not count, so that the response time does not
+    // reveal that they exist.
     metadata::requested(&image, &request, cx.version())
         .filter(|topic| metadata::is_visible(cx, &topic.name))
         .any(|topic| {
@@ -64,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_description_of_many_resources_is_large() {
+    fn a_describe_request_is_large_only_if_it_names_many_resources() {
         let is_large = |resources: u8| {
             let resource = [32, 0, 1, b'g', 255, 255, 255, 255];
             let body = [

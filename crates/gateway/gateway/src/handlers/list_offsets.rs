@@ -128,7 +128,8 @@ impl Lookups<'_> {
         let broker = self.cx.broker();
         let version = self.cx.version();
         let epoch = LeaderEpoch::new(requested.current_leader_epoch);
-        // The broker serves lookups in the log in order of arrival, so tenants take turns here.
+        // The broker serves timestamp lookups first come, first served. Limit each tenant's lookups
+        // here, so that one tenant cannot fill that queue.
         let slot = self
             .cx
             .shared
@@ -197,7 +198,8 @@ fn query(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
         -4 if version >= 8 => Ok(OffsetQuery::EarliestLocal),
         -5 if version >= 9 => Ok(OffsetQuery::LatestTiered),
         -6 if version >= 11 => Ok(OffsetQuery::EarliestPendingUpload),
-        // With a timestamp, version 0 asks for the segments that were last modified before it.
+        // Unknown special timestamps are unsupported. So is a version 0 lookup by timestamp, which
+        // asks for the segments last modified before that time.
         time if time < 0 || version == 0 => Err(ErrorCode::UnsupportedVersion),
         time => Ok(OffsetQuery::Timestamp(time)),
     }

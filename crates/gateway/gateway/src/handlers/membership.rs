@@ -1,4 +1,4 @@
-//! What the heartbeat and describe APIs of consumer, share and streams groups have in common.
+//! Code shared by the heartbeat handlers of consumer, share and streams groups.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,7 +11,7 @@ use crate::{
     translate::{Rejection, config_layers::group_settings, denial, error_code, lookup, reject},
 };
 
-/// Maximum number of topics that a member may name, which bounds the memory for their set.
+/// Maximum number of topics that a member may subscribe to by name, to bound the request's memory.
 const SUBSCRIBED_MAX: usize = 100_000;
 
 /// Returns INVALID_REQUEST with the message of the first condition that holds.
@@ -26,8 +26,8 @@ pub(super) fn rejection(error: GroupError) -> Rejection {
     Rejection::new(error_code::group(&error), error)
 }
 
-/// Validates the fields that every heartbeat has. Returns them with the group's configs, and the
-/// heartbeat interval in milliseconds.
+/// Validates and converts the fields that the heartbeats of all group types have, and adds the
+/// group's configs. Also returns the heartbeat interval in milliseconds.
 pub(super) fn heartbeat(
     cx: &RequestContext,
     group_type: GroupType,

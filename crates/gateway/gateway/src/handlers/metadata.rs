@@ -45,11 +45,13 @@ const FIRST_BROKER_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> MetadataResponse {
     wait_for_live_broker(cx).await;
-    if leaders(&cx.image(), &request, cx.version(), |name| {
+    let leaders = leaders(&cx.image(), &request, cx.version(), |name| {
         is_visible(cx, name)
-    })
-    .iter()
-    .any(|leader| cx.broker().follows(*leader))
+    });
+    // Only a leader that this broker replicates from can be suspected to be dead.
+    if leaders
+        .into_iter()
+        .any(|leader| cx.broker().follows(leader))
     {
         tokio::time::sleep(FAILURE_DETECTION_DELAY).await;
         let _ = tokio::time::timeout(ELECTION_WAIT, wait_for_elections(cx, &request)).await;
@@ -256,7 +258,7 @@ fn find(
         if !cx.allows(Operation::Create, Resource::CLUSTER) {
             cx.authorize(Operation::Create, Resource::topic(name))?;
         }
-        // The client asks again, so it may be refused a slot.
+        // If the tenant has too many creations in progress, skip this one. The client retries.
         if let Ok(slot) = cx
             .shared
             .budgets
@@ -360,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn only_leaders_of_requested_topics_are_awaited() {
+    fn a_metadata_request_waits_only_for_the_leaders_of_its_topics() {
         let mut image = image_of_brokers(3, &[]);
         for (number, leader) in [(1, Some(1)), (2, Some(2)), (3, None)] {
             let topic = TopicImage {
@@ -407,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn leaders_are_those_that_the_client_can_reach() {
+    fn a_leader_is_reported_only_if_the_client_can_reach_it() {
         let image = image_of_brokers(3, &[2]);
         let row = |leader, version, listener| {
             let state = state(leader);

@@ -91,7 +91,8 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
     OffsetFetchResponse::default().with_groups(groups.chain(denied).collect())
 }
 
-/// Fills in the names of topics requested by id. Removes the unknown ones and returns their rows.
+/// Fills in the names of topics requested by id. Removes topics with an unknown id from `topics`,
+/// and returns their error rows.
 fn resolve_ids(
     image: &Image,
     topics: &mut Vec<OffsetFetchRequestTopics>,

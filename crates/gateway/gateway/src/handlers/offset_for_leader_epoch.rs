@@ -55,7 +55,8 @@ async fn epoch_end_offset(
         Ok(id) => id,
         Err(code) => return row.with_error_code(code.code()),
     };
-    // A negative leader epoch is undefined, so its end offset is -1. The leadership is still checked.
+    // A negative leader epoch is undefined, so its end offset is -1. The leadership is still
+    // checked.
     let epoch = LeaderEpoch::new(requested.leader_epoch);
     let current = LeaderEpoch::new(requested.current_leader_epoch);
     match cx

@@ -1,9 +1,9 @@
-//! Produce: passes a request's batches through a list of stages, queues those that remain on their
+//! Produce: checks a request's batches in several stages, queues the valid batches on their
 //! partitions, and responds once they are acknowledged.
 //!
 //! # Invariants
 //! * All batches are queued before the connection reads its next request, which preserves the
-//!   producer's order. While a stage waits, so does the connection.
+//!   producer's order. While a stage waits, the connection reads no further request.
 //! * The broker learns of a retriable rejection before the producer's later batches are queued
 //!   (guarantee `idempotent-writes`).
 //! * A request for which no stage has to wait is queued within [`admit`].
@@ -33,10 +33,11 @@ mod validate;
 
 use entry::{Entry, State};
 
-/// A step that may reject entries.
+/// A step in checking a Produce request. Each step may reject the batches of some partitions.
 #[derive(Clone, Copy)]
 enum Stage {
-    /// Authorizes and looks up the partitions. Waits for metadata that the client already has.
+    /// Authorizes and looks up the partitions. Waits briefly if this broker's metadata may be older
+    /// than the client's.
     Resolve,
     /// Checks each batch. Waits for a blocking thread if there is much to decompress.
     Validate,
@@ -52,14 +53,15 @@ const STAGES: &[Stage] = &[
 ];
 
 struct Produce {
-    /// [`Stage::Resolve`] turns its topics into `topics` and `entries`.
+    /// The decoded request. [`Stage::Resolve`] moves its topics into `topics` and `entries`.
     request: ProduceRequest,
     topics: Vec<TopicKey>,
     /// One entry per partition of the request, in its order.
     entries: Vec<Entry>,
     stages_left: &'static [Stage],
     record_errors_left: usize,
-    /// The first partition, if the producer can safely abandon its requests to a silent leader.
+    /// The partition on which the response may carry a metadata refresh hint. Set only for an
+    /// idempotent producer without transactions, which can safely resend its in-flight requests.
     prompt_id: Option<PartitionId>,
 }
 
@@ -99,7 +101,8 @@ impl Produce {
         }
     }
 
-    /// Runs the next stages as far as they need no wait. Returns the first that does.
+    /// Runs the remaining stages until one has to wait, and returns that stage. Returns `None` when
+    /// all stages are done.
     fn advance(&mut self, cx: &RequestContext) -> Option<Stage> {
         while let Some(&stage) = self.stages_left.split_off_first() {
             let is_done = match stage {
@@ -115,8 +118,8 @@ impl Produce {
         None
     }
 
-    /// Completes a stage that [`Produce::advance`] returned. A stage that moves to another thread
-    /// takes the request's memory permit along (guarantee `bounded-resources`).
+    /// Completes a stage that has to wait. A stage that runs on another thread holds the request's
+    /// memory permit there, so the memory stays charged even if the connection closes.
     async fn complete(
         mut self,
         cx: &RequestContext,
@@ -132,7 +135,7 @@ impl Produce {
         Ok((self, permit))
     }
 
-    /// Runs `stage` and all later ones, then queues the batches.
+    /// Runs `stage` and all later stages, then queues the batches.
     async fn finish(
         mut self,
         cx: RequestContext,
@@ -189,7 +192,8 @@ impl Produce {
         Box::pin(async move {
             let mut results = produced.await;
             self.confirm_gaps(&cx, &mut results).await;
-            // The process may have been paused during the append.
+            // Check the metadata's staleness again after the append: the process may have been
+            // paused meanwhile, and lost its leaderships.
             if let Some(limit) = earlier_limit.or_else(|| confirmation_deadline(&cx, acks)) {
                 self.fail_if_deposed(&cx, &mut results, limit, deadline)
                     .await;
@@ -216,8 +220,11 @@ impl Produce {
             .await;
     }
 
-    /// Withdraws the success of each batch whose partition has another leader, which will truncate it.
-    /// Without an answer, a success stands from `limit` on, unless the request's `deadline` is earlier.
+    /// Turns a successful result into an error if this broker is no longer the partition's leader,
+    /// because the new leader may not have the batch.
+    ///
+    /// If the leadership is still unconfirmed at `limit`, the success is kept. If the request's
+    /// `deadline` comes first, the batch times out.
     async fn fail_if_deposed(
         &self,
         cx: &RequestContext,
@@ -253,8 +260,12 @@ impl Produce {
     }
 }
 
-/// Returns until when an acks=1 response waits for a confirmation of the leadership. It does while
-/// this broker may have been replaced, but a Kafka broker would not have been (ADR 54).
+/// Returns the time until which an acks=1 response waits for this broker's leadership to be
+/// confirmed, or `None` if the response need not wait.
+///
+/// A broker whose metadata is stale may have been replaced as leader. Kafka replaces a leader only
+/// after its 9 s session timeout. Waiting during that time keeps acks=1 from losing more records
+/// than on Kafka (ADR 54).
 fn confirmation_deadline(cx: &RequestContext, acks: Acks) -> Option<Instant> {
     if acks != Acks::Leader {
         return None;

@@ -1,5 +1,5 @@
-//! ShareAcknowledge: a ShareFetch that acquires nothing and leaves the session's partitions as
-//! they are (KIP-932).
+//! ShareAcknowledge: acknowledges records. Handled as a ShareFetch that acquires no records and
+//! does not change the session's partitions (KIP-932).
 
 use ottla_wire::{
     ErrorCode, SharePartitionResponse,

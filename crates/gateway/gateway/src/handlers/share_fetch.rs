@@ -32,10 +32,11 @@ use crate::{
 
 /// Kafka's limit on the length of a share consumer's member id.
 const MEMBER_ID_BYTES_MAX: usize = 36;
-/// The number of unknown or unauthorized partitions that a session may keep. Clients name a
-/// partition only once, and this broker's metadata may lag behind theirs.
+/// Maximum number of unknown or unauthorized partitions in a share session. Some must be kept,
+/// because a client names a partition only once and this broker's metadata may lag behind.
 const UNRESOLVED_MAX: usize = 256;
-/// The longest wait for records. A waiting fetch does not reload a discarded share partition.
+/// Maximum long-poll time of a ShareFetch. It is limited because a waiting fetch does not reload a
+/// share partition whose state was discarded.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, DecodeError> {
@@ -106,7 +107,8 @@ async fn exchange(
         is_valid
     });
     if partition_count - session.partitions.len() > UNRESOLVED_MAX {
-        // The client gets the errors, and opens a new session when it finds this one missing.
+        // Close the session. The client still gets the partition errors, and opens a new session
+        // after its next request fails.
         let close = ShareFetchRequest::default()
             .with_member_id(request.member_id.clone())
             .with_share_session_epoch(-1);
@@ -148,7 +150,8 @@ fn fetch_limits(
     if !matches!(request.share_acquire_mode, 0 | 1) {
         return reject(ErrorCode::InvalidRequest, "unknown acquire mode");
     }
-    // Unlike Fetch, which always returns one batch, Kafka returns no records for a limit of 0 bytes.
+    // Unlike Fetch, which always returns one batch, Kafka returns no records for a limit of 0
+    // bytes.
     let acquires = request.max_records > 0 && request.max_bytes > 0;
     Ok(acquires.then(|| FetchLimits {
         acquire: AcquireLimit {

@@ -1,4 +1,5 @@
-//! ShareGroupHeartbeat: joins or leaves a share group and returns the member's partitions (KIP-932).
+//! ShareGroupHeartbeat: joins or leaves a share group and returns the member's partitions
+//! (KIP-932).
 
 use uuid::Uuid;
 

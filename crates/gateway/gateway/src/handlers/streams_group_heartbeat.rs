@@ -25,7 +25,7 @@ use crate::{
     translate::{Rejection, config_layers::group_settings},
 };
 
-/// Maximum number of tasks that a member may report, which bounds the memory for their set.
+/// Maximum number of tasks that a member may report, to bound the request's memory.
 const TASKS_MAX: usize = 100_000;
 /// How long a heartbeat waits for the creation of internal topics. The next heartbeat tries again.
 const CREATE_TIMEOUT_MS: i32 = 2_000;
@@ -110,7 +110,7 @@ async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Reject
         ))
 }
 
-/// Validates the request, and returns it with the heartbeat interval.
+/// Validates and converts the request. Also returns the heartbeat interval in milliseconds.
 fn parse(cx: &RequestContext, request: &Request) -> Result<(StreamsHeartbeat, i32), Rejection> {
     let topology = request
         .topology
@@ -212,7 +212,8 @@ fn validate(request: &Request) -> Result<(), Rejection> {
     ])
 }
 
-/// Creates topics with the client's permissions and quota. Returns a clause about the first failure.
+/// Creates a topology's internal topics with the client's permissions and quota. If a creation
+/// fails, returns text to append to the member's status detail.
 async fn create_internal_topics(
     cx: &RequestContext,
     reply: &StreamsAssigned,
@@ -245,7 +246,8 @@ async fn create_internal_topics(
         .await
         .topics
         .into_iter();
-    // The heartbeats of several members race to create the same topics.
+    // TOPIC_ALREADY_EXISTS is no failure: the heartbeats of several members race to create the same
+    // topics.
     let failed =
         rows.find(|row| ![0, ErrorCode::TopicAlreadyExists.code()].contains(&row.error_code))?;
     Some(format!(

@@ -1,8 +1,9 @@
-//! Sends response chunks where `sendfile` cannot be used: through TLS, and if a file range has left the
-//! page cache while its client was slow.
+//! Sends response chunks where `sendfile` cannot be used: through TLS, and if a file range was
+//! evicted from the page cache while its client was slow to read.
 //!
-//! File ranges pass through one bounded window, however large the response is. The window is filled
-//! inline from the page cache, and on a blocking thread if that would wait for the disk.
+//! File ranges are copied through one bounded buffer, the *window*, however large the response is.
+//! The window is filled on the network thread if the data is in the page cache, and otherwise on a
+//! blocking thread.
 
 use std::{
     io,
@@ -22,7 +23,7 @@ use super::{FileSlice, Outbox};
 /// Maximum bytes of a file range in memory: twelve full TLS records.
 const WINDOW_BYTES: usize = 192 * 1024;
 
-/// The slots for windows that must be read from the disk, and whom they are charged to.
+/// The budget for disk reads of evicted file ranges, and the tenant to charge.
 #[derive(Clone, Copy)]
 pub(crate) struct Rereads<'a> {
     pub(crate) slots: &'a Budget,
@@ -62,7 +63,8 @@ impl Window {
         if !self.is_in_use() {
             self.sent = 0;
             self.bytes.resize(left.min(WINDOW_BYTES), 0);
-            // Even a read that does not wait starts I/O, for which it would have no slot.
+            // Check the page cache first. Even a non-blocking read of uncached data starts disk
+            // I/O, which would bypass the `rereads` budget.
             let is_filled = slice.is_cached(skip..skip + self.bytes.len())
                 && without_waiting(|| slice.read_exact_at(skip, &mut self.bytes)).is_ok();
             if !is_filled {

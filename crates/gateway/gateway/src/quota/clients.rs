@@ -13,9 +13,10 @@ use ottla_access::QuotaKind;
 
 /// Maximum number of quotas that are reported under the names of their clients.
 const QUOTAS_MAX: usize = 1_000;
-/// Maximum length of a user name and a client id together. Every series repeats them.
+/// Maximum length of a user name and a client id together, because every metric series repeats
+/// them.
 const NAMES_BYTES_MAX: usize = 512;
-/// The user name and client id of the clients beyond these limits.
+/// The user name and client id reported for clients beyond `QUOTAS_MAX` or `NAMES_BYTES_MAX`.
 const OTHER: &str = "<other>";
 /// The time after which an unused quota is no longer reported.
 const IDLE_MAX: Duration = Duration::from_secs(600);
@@ -35,13 +36,14 @@ pub struct QuotaClient {
 pub struct QuotaUsage {
     /// The configured limit per second, or `None` for a sum over several quotas.
     pub limit: Option<f64>,
-    /// The usage in the unit of the limit, times seconds.
+    /// The total usage, such as bytes for a quota in bytes per second.
     pub used: f64,
     pub throttles: u64,
     pub throttle_time: Duration,
 }
 
-/// The recently used quotas by the key of their meter. `None` is the key of the other clients.
+/// The usage of recently used quotas, by kind and meter key. The key `None` collects the clients
+/// that are reported as `<other>`.
 #[derive(Debug, Default)]
 pub(crate) struct ClientMetrics(Mutex<HashMap<(QuotaKind, Option<u64>), Entry>>);
 
@@ -63,7 +65,8 @@ impl ClientMetrics {
         user: &str,
         client_id: &str,
     ) -> Arc<Mutex<QuotaUsage>> {
-        let (now, mut entries) = (Instant::now(), self.0.lock());
+        let now = Instant::now();
+        let mut entries = self.0.lock();
         let is_named = user.len() + client_id.len() <= NAMES_BYTES_MAX
             && (entries.len() < QUOTAS_MAX || entries.contains_key(&(kind, Some(meter))));
         let name = |name| if is_named { name } else { OTHER };
@@ -84,13 +87,15 @@ impl ClientMetrics {
         Arc::clone(&entry.usage)
     }
 
-    /// Drops the idle quotas and returns the others. Those with equal names are added up.
+    /// Drops idle quotas and returns the usage of the rest. Quotas with the same kind, user and
+    /// client id are summed.
     pub(crate) fn snapshot(&self, now: Instant) -> BTreeMap<QuotaClient, QuotaUsage> {
         let mut entries = self.0.lock();
         entries.retain(|_, entry| now - entry.used_at < IDLE_MAX);
         let mut sums = BTreeMap::<_, QuotaUsage>::new();
         for entry in entries.values() {
-            let (usage, limit) = (*entry.usage.lock(), entry.limit);
+            let usage = *entry.usage.lock();
+            let limit = entry.limit;
             let add = |sum: &mut QuotaUsage| {
                 sum.limit = None;
                 sum.used += usage.used;
@@ -109,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_beyond_the_limits_share_a_series_until_others_are_idle() {
+    fn clients_beyond_the_limits_share_one_metric_series_until_idle_clients_expire() {
         let metrics = ClientMetrics::default();
         let charge = |meter: u64, client_id: &str| {
             let usage = metrics.usage(QuotaKind::Produce, meter, 9.0, "", client_id);

@@ -1,7 +1,7 @@
 //! The rate meters of all clients, in bounded memory (guarantee `bounded-resources`).
 //!
-//! Clients choose their ids freely, so meters are keyed by a hash with a random key. Drained meters
-//! are dropped. While the table is full, the new clients of one user with equal quotas share one meter.
+//! Clients choose their ids freely, so meters are keyed by a randomly seeded hash. Idle meters are
+//! dropped. While the table is full, all new clients with the same user and quota share one meter.
 
 use std::{
     collections::HashMap,
@@ -48,7 +48,8 @@ impl Meters {
         }
     }
 
-    /// Returns the limit that all clients with an equal `group` share.
+    /// Returns a quota's limit. All clients with an equal `group` (the user, client id or address
+    /// that the quota applies to) share one meter.
     pub(crate) fn limit(
         &self,
         kind: QuotaKind,

@@ -1,4 +1,4 @@
-//! What quotas have done to clients, for the server's exporter.
+//! Throttling and quota usage metrics, for the server's metrics exporter.
 
 use std::{
     collections::BTreeMap,

@@ -21,11 +21,13 @@ use crate::telemetry::{
     subscriptions::{Configs, Offer, Subscriptions},
 };
 
-/// The memory of all pushed metrics. A Java client that pushes everything takes about 60 KiB.
+/// Maximum memory of all pushed metrics. A Java client that pushes all its metrics takes about 60
+/// KiB.
 const METRIC_BYTES_MAX: usize = 32 << 20;
 const SOFTWARE_CHARACTERS_MAX: usize = 64;
 
-/// A client setting that shows in requests, and that can lose or repeat records or waste a broker.
+/// A risky client setting that the broker can observe in requests. Each can lose or duplicate
+/// records, or waste broker resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Risk {
     Acks0,
@@ -33,7 +35,8 @@ pub enum Risk {
     NoIdempotence,
     /// Fetches that do not wait for records.
     BusyPolling,
-    /// Transactions that share a producer epoch (guarantee `transaction-fencing`).
+    /// Successive transactions share a producer epoch, so a delayed write can end up in the next
+    /// transaction (KIP-890).
     TransactionVersion1,
 }
 
@@ -57,7 +60,7 @@ impl Risk {
     }
 }
 
-/// What the requests of one connection have shown.
+/// What the broker has learned about a client from the requests of one connection.
 #[derive(Debug, Default)]
 pub struct Client {
     /// The source port.
@@ -76,7 +79,8 @@ impl Client {
         }
     }
 
-    /// Returns the `client_id` of the first call, under which the connection is listed and charged.
+    /// Returns the first `client_id` that was passed to this method. The connection is listed under
+    /// that id.
     pub fn first_id(&self, client_id: &str) -> &str {
         self.id.get_or_init(|| client_id.to_owned())
     }
@@ -87,7 +91,8 @@ impl Client {
         self.software.get_or_init(|| [name, version].map(shorten));
     }
 
-    /// Returns the name and version, which are `unknown` for an old client, as in Kafka.
+    /// Returns the client's software name and version. Both are `unknown` if the client sent none,
+    /// as in Kafka.
     pub fn software(&self) -> [&str; 2] {
         self.software
             .get()
@@ -97,12 +102,13 @@ impl Client {
     /// Handles GetTelemetrySubscriptions.
     ///
     /// # Errors
-    /// The instance has asked or pushed within its interval.
+    /// Fails if the instance has already subscribed or pushed within its push interval.
     pub fn subscribe(&self, now: MonotonicMs, offer: &Offer) -> Result<(), TelemetryError> {
         Instance::of(&mut self.instance.lock(), offer).subscribe(now)
     }
 
-    /// Writes to memory only the first time.
+    /// Records that the client uses a risky setting. Cheap to call per request: only the first call
+    /// for a risk writes to memory.
     #[inline]
     pub fn note(&self, risk: Risk) {
         if !self.has(risk) {
@@ -116,7 +122,7 @@ impl Client {
     }
 }
 
-/// A connection in the table.
+/// An entry in the table of client connections.
 #[derive(Debug)]
 pub struct Connected {
     pub identity: Identity,
@@ -140,7 +146,7 @@ impl Connected {
     }
 }
 
-/// Keeps a connection in the table until it is dropped.
+/// A guard that keeps a connection in the table of clients until it is dropped.
 pub struct Listing(Arc<Clients>, u64);
 
 impl Drop for Listing {
@@ -183,14 +189,16 @@ impl Clients {
         self.table.lock().values().cloned().collect()
     }
 
-    /// Returns for each client instance that pushes to this broker its id and its latest connection.
+    /// Returns each client instance that pushes metrics to this broker: its instance id, and the
+    /// connection of its latest push.
     pub fn pushing(&self, now: MonotonicMs) -> Vec<(Uuid, Arc<Connected>)> {
         let all = self.all().into_iter();
         let mut pushes = Vec::from_iter(
             all.filter_map(|connected| Some((connected.last_push(now)?, connected))),
         );
         pushes.sort_by_key(|((_, at), _)| *at);
-        // The principal is part of the key, so that nobody hides a client by using its id.
+        // The principal is part of the key, so that another user cannot hide a client by pushing
+        // under its instance id.
         let keyed = pushes
             .into_iter()
             .map(|((id, _), connected)| ((id, connected.identity.principal.clone()), connected));
@@ -200,7 +208,8 @@ impl Clients {
             .collect()
     }
 
-    /// Returns what `subscriptions` ask of a client instance.
+    /// Returns the metrics and the push interval that `subscriptions` request from a client
+    /// instance.
     pub fn offer<'a>(
         &self,
         subscriptions: impl Iterator<Item = &'a Arc<Configs>>,
@@ -235,7 +244,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Returns the number of pushed values that were dropped for a limit.
+    /// Returns the number of pushed values that were dropped because they exceeded a limit.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Relaxed)
     }

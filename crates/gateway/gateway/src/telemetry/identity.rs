@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection.
+//! The identity of the client on a connection, for client listings and metrics.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! The pace and the validity of one client instance's requests, with Kafka's rules (KIP-714).
+//! Rate-limits and validates one client instance's telemetry requests, by Kafka's rules (KIP-714).
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use ottla_types::MonotonicMs;
 
 use crate::telemetry::{series::Series, subscriptions::Offer};
 
-/// Metrics are shown for three intervals after their push, and at least this long.
+/// Pushed metrics are exported for three push intervals, but at least this long.
 const SHOWN_MS_MIN: u64 = 15_000;
 
 /// Why a client's telemetry request is rejected (KIP-714).
@@ -32,7 +32,7 @@ pub enum TelemetryError {
 pub struct Push<'a> {
     pub subscription_id: i32,
     pub is_terminating: bool,
-    /// The codec's id in record batches.
+    /// The id of the compression codec, as in a record batch's attributes.
     pub compression: i8,
     pub payload: &'a [u8],
     /// `telemetry.max.bytes`.
@@ -47,16 +47,19 @@ pub(crate) struct Instance {
     interval_ms: u64,
     requested_at: Option<MonotonicMs>,
     pushed_at: Option<MonotonicMs>,
-    /// A push may follow GetTelemetrySubscriptions at once.
+    /// Whether a push is allowed before the interval ends, as right after
+    /// GetTelemetrySubscriptions.
     may_push: bool,
-    /// GetTelemetrySubscriptions may follow an error that asks for it at once.
+    /// Whether GetTelemetrySubscriptions is allowed before the interval ends, as after an error
+    /// that tells the client to fetch its subscriptions again.
     may_subscribe: bool,
     has_terminated: bool,
 }
 
 impl Instance {
-    /// Returns the connection's instance, which starts anew if the offer has changed. Only a change of
-    /// the subscriptions lets it push early: the client can choose another id at any time.
+    /// Returns the connection's client instance. It is recreated if the instance id or the
+    /// subscription id has changed. A new instance id keeps the time of the last push, or a client
+    /// could evade the push interval by changing its id.
     pub(crate) fn of<'a>(slot: &'a mut Option<Box<Instance>>, offer: &Offer) -> &'a mut Instance {
         let old = slot.take_if(|instance| {
             (instance.id, instance.subscription_id) != (offer.instance_id, offer.subscription_id)
@@ -129,7 +132,8 @@ impl Instance {
         plain.map(Cow::Owned).map_err(|_| TelemetryError::Malformed)
     }
 
-    /// Returns the time of the last push, unless the client has since turned to another broker.
+    /// Returns the time of the last push, or `None` if it is so old that the client has probably
+    /// switched to another broker.
     pub(crate) fn recent_push(&self, now: MonotonicMs) -> Option<MonotonicMs> {
         let shown_ms = (3 * self.interval_ms).max(SHOWN_MS_MIN);
         self.pushed_at

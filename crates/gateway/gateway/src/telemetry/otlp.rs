@@ -1,11 +1,12 @@
-//! Reads the gauges and sums of an OTLP `MetricsData` message (opentelemetry-proto, `metrics.proto`).
+//! Reads the gauges and sums of an OTLP `MetricsData` message (opentelemetry-proto,
+//! `metrics.proto`).
 //!
-//! Generated types would turn each empty two-byte message into a struct fifty times as large, so the
-//! fields are visited in place (guarantee `bounded-resources`).
+//! Generated protobuf types would turn each empty two-byte message into a struct fifty times as
+//! large, so the fields are visited in place (guarantee `bounded-resources`).
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-/// `AggregationTemporality` of a sum that is reported as changes.
+/// The `AggregationTemporality` of a sum whose points are deltas instead of totals.
 const DELTA: u64 = 1;
 
 /// A `NumberDataPoint` with the properties of its metric.
@@ -19,8 +20,8 @@ pub(crate) struct Point<'a> {
 }
 
 impl<'a> Point<'a> {
-    /// Visits the attributes that have a string or an integer. Returns `None` if one is malformed, or
-    /// `visit` does.
+    /// Visits the attributes that have a string or integer value. Returns `None` if an attribute is
+    /// malformed or `visit` returns `None`.
     pub(crate) fn attributes(&self, mut visit: impl FnMut(&str, &str) -> Option<()>) -> Option<()> {
         messages(self.message, 7, |pair| {
             let mut last = None;
@@ -43,7 +44,7 @@ impl<'a> Point<'a> {
     }
 }
 
-/// Visits every point. Returns `None` if the payload is malformed, or `visit` does.
+/// Visits every data point. Returns `None` if the payload is malformed or `visit` returns `None`.
 pub(crate) fn points<'a>(
     payload: &'a [u8],
     mut visit: impl FnMut(Point<'a>) -> Option<()>,
@@ -58,7 +59,7 @@ pub(crate) fn points<'a>(
 fn points_of<'a>(metric: &'a [u8], visit: &mut impl FnMut(Point<'a>) -> Option<()>) -> Option<()> {
     let name = text(metric, 1)?;
     fields(metric, |number, field| {
-        // A gauge or a sum. Clients send no histograms.
+        // Field 5 is a gauge and field 7 is a sum. Kafka clients send no histograms.
         let (5 | 7, Field::Bytes(data)) = (number, field) else {
             return Some(());
         };

@@ -14,11 +14,11 @@ use crate::telemetry::{
 };
 
 const SERIES_MAX: usize = 2_000;
-/// Bounds the work for one push.
+/// Maximum number of data points processed per push.
 const POINTS_MAX: u64 = 10_000;
 const LABELS_MAX: usize = 8;
 const TEXT_BYTES_MAX: usize = 255;
-/// The memory of a series or a label, without its texts.
+/// Estimated memory of a series or a label, without its strings.
 const ENTRY_BYTES: usize = 128;
 /// The labels that the broker or Prometheus adds.
 const RESERVED: [&str; 5] = ["client_id", "client_instance_id", "user", "instance", "job"];
@@ -53,8 +53,9 @@ impl Series {
             .collect()
     }
 
-    /// Replaces the series by those of a push, and adds its deltas to the earlier values. Returns how
-    /// many points were dropped for a limit, or `None` if the payload is malformed.
+    /// Replaces all series with those of a push. A delta is added to the series' previous value.
+    /// Returns how many points were dropped because of a limit, or `None` if the payload is
+    /// malformed.
     pub(crate) fn update(
         &mut self,
         payload: &[u8],
@@ -80,7 +81,8 @@ impl Series {
             }
             Some(())
         })?;
-        // A page of metrics repeats the identity in every line.
+        // Charge the client id and principal per series, because `/metrics` repeats them in every
+        // line.
         let repeated = identity.client_id.len() + identity.principal.len();
         let bytes = values.keys().map(|name| name.bytes() + repeated).sum();
         *self = Series::default();
@@ -134,7 +136,8 @@ impl SeriesName {
     }
 }
 
-/// Replaces all but letters and digits by underscores. `None` unless it starts with a letter.
+/// Converts text to a Prometheus name: every character but letters and digits becomes an
+/// underscore. Returns `None` if the text is too long or does not start with a letter.
 fn identifier(text: &str) -> Option<String> {
     let is_valid = text.len() <= TEXT_BYTES_MAX
         && text.starts_with(|character: char| character.is_ascii_alphabetic());

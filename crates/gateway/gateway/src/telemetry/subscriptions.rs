@@ -17,14 +17,15 @@ pub(crate) type Configs = BTreeMap<String, String>;
 
 /// The prefix that requests every metric.
 const ALL: &str = "*";
-/// How often a client without a subscription asks again.
+/// How often a client without a matching subscription checks for new subscriptions.
 const DEFAULT_INTERVAL_MS: i32 = 300_000;
 
-/// What a client instance should push.
+/// The metrics that a client instance should push, and how often.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
     pub instance_id: Uuid,
-    /// The same on every broker, and different after a change that concerns this client.
+    /// A checksum of the instance id, metrics and interval. It is the same on every broker, and
+    /// changes when a subscription change affects this client.
     pub subscription_id: i32,
     /// Prefixes of metric names.
     pub metrics: BTreeSet<String>,
@@ -39,7 +40,7 @@ impl Offer {
     }
 }
 
-/// The subscriptions with compiled patterns, beside the configs that they came from.
+/// A cache of the parsed subscriptions, each with the configs that it was parsed from.
 #[derive(Default)]
 pub(crate) struct Subscriptions(Mutex<Vec<(Arc<Configs>, Option<Subscription>)>>);
 
@@ -59,7 +60,7 @@ impl Subscriptions {
                 None => (Arc::clone(configs), Subscription::parse(configs)),
             }
         }));
-        // Kafka writes every UUID as it does a topic id.
+        // Match the instance id in Kafka's base64 form, which is also the form of topic ids.
         let id = TopicId::new(instance_id)
             .map(|id| id.to_string())
             .unwrap_or_default();
@@ -79,7 +80,8 @@ impl Subscriptions {
         let intervals = matching.iter().map(|subscription| subscription.interval_ms);
         let interval_ms = intervals.fold(DEFAULT_INTERVAL_MS, i32::min);
         let content = format!("{id} {metrics:?} {interval_ms}");
-        // With any other id, librdkafka prints its instance id, although nothing was asked of it.
+        // Use id 0 if no subscription matches. With any other id, librdkafka logs its instance id
+        // although it has nothing to push.
         let subscription_id = if matching.is_empty() {
             0
         } else {

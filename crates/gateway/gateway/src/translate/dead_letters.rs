@@ -1,10 +1,10 @@
 //! Decides where a share group's dead letters go (KIP-1191).
 //!
 //! # Invariants
-//! * Where Kafka drops a dead letter because its topic is missing or unsuitable, it waits
-//!   (guarantee `share-group-delivery`).
-//! * Brokers write on behalf of the client that last changed the settings, the owner. Its permissions
-//!   are checked for every batch.
+//! * If the dead-letter topic is missing or unsuitable, the dead letter waits. Kafka drops it
+//!   instead (guarantee `share-group-delivery`).
+//! * Brokers write dead letters on behalf of the *owner*: the client that last changed the group's
+//!   dead-letter configs. The owner's permissions are checked for every batch.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,8 @@ use crate::translate::{
 
 const COPY_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
 const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
-/// The hidden group config with the owner's `ADDRESS PRINCIPAL`. Version 0.2 appended `.SOURCE:TARGET`.
+/// The hidden group config that stores the owner as `ADDRESS PRINCIPAL`. Ottla 0.2 stored one owner
+/// per topic pair, under this key plus `.SOURCE:TARGET`.
 const OWNER: &str = "ottla.share.dead.letter.owner";
 
 /// Why a topic cannot receive the dead letters of a share group.
@@ -84,9 +85,11 @@ pub(crate) fn target(
         return Ok(Some(target));
     }
     if name == source {
-        return Ok(None); // The record is there already, and a copy would fail again.
+        // The record is already in the dead-letter topic, and a copy of it would fail again.
+        return Ok(None);
     }
-    // Only a mirror sets the keys without an owner, for a source on which the topic's consent was enough.
+    // Only configs copied by a mirror have no owner. They need no authorization, because on the
+    // source cluster it was enough that the topic accepts dead letters.
     let owner = owner_in(OWNER);
     if owner.is_some() {
         authorize(image, server, owner, source, &target)?;
@@ -155,7 +158,7 @@ fn require(
 /// Checks that a dead-letter topic has the cluster's prefix.
 ///
 /// # Errors
-/// The name lacks the prefix.
+/// Fails if the name lacks the prefix.
 pub fn check_name(
     image: &Image,
     server: &ServerConfig,
@@ -216,8 +219,11 @@ fn creation(
     }
 }
 
-/// Makes `owner` the owner if the alteration sets a dead-letter key, and removes the owners with their
-/// keys. Clients cannot change them in any other way. A topic replaces the pairs of version 0.2.
+/// Updates the hidden owner config for a change of a group's configs. A client that sets a
+/// dead-letter config becomes the owner, and deleting the config deletes its owner. Clients cannot
+/// set the owner directly.
+///
+/// Setting a dead-letter topic also removes the `SOURCE:TARGET` pairs that Ottla 0.2 stored.
 pub fn record_owner(image: &Image, owner: Subject<'_>, alteration: &mut ConfigAlteration) {
     let ConfigAlteration { resource, ops } = alteration;
     if !matches!(resource, ConfigResource::Group(_)) {
@@ -262,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_replaces_stored_pairs_and_keeps_copying_records() {
+    fn setting_a_dead_letter_topic_replaces_legacy_pairs_and_keeps_copying_records() {
         let resource = ConfigResource::Group("g".to_owned());
         let mut image = Image::default();
         let stored = BTreeMap::from([(DEAD_LETTER_PAIRS.to_owned(), "a:b".to_owned())]);

@@ -52,7 +52,7 @@ mod tests {
     use crate::translate::testing::image_of_brokers;
 
     #[test]
-    fn only_live_brokers_of_the_listener_are_named() {
+    fn only_live_brokers_on_the_clients_listener_are_advertised() {
         let image = image_of_brokers(3, &[2]);
         assert!(live_endpoint(&image, BrokerId(1), "CLIENTS").is_some());
         assert!(live_endpoint(&image, BrokerId(1), "OTHER").is_none());
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demoted_broker_is_the_controller_only_if_all_are() {
+    fn a_demoted_broker_is_advertised_as_controller_only_if_all_brokers_are_demoted() {
         let mut image = image_of_brokers(2, &[]);
         let named_after_demoting = |id| {
             let broker = Arc::make_mut(image.brokers.get_mut(&BrokerId(id)).unwrap());

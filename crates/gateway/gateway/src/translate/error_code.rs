@@ -4,7 +4,8 @@
 //! that may still succeed must never get a code that means definite failure (guarantee
 //! `rejected-means-not-written`).
 //!
-//! Handlers ignore which codes an API version lacks: every response passes through [`for_api`].
+//! Handlers need not know which codes an API version lacks, because every response passes through
+//! [`for_api`].
 
 use ottla_access::{AclError, QuotaError, ResourceType};
 use ottla_broker::{
@@ -37,7 +38,8 @@ pub fn for_api(api: Api, version: i16, code: ErrorCode) -> ErrorCode {
         (ListOffsets, ..=4, OffsetNotAvailable) => LeaderNotAvailable,
         (Metadata, ..=5, ListenerNotFound) => LeaderNotAvailable,
         (OffsetCommit, ..=8, GroupIdNotFound) => IllegalGeneration,
-        // Consumers treat most errors of these two as fatal. These make them retry, or rejoin.
+        // Consumers treat most OffsetFetch and SyncGroup errors as fatal. The replacement codes
+        // make them retry or rejoin.
         (OffsetFetch, _, CoordinatorNotAvailable) => NotCoordinator,
         (SyncGroup, _, CoordinatorLoadInProgress) => RebalanceInProgress,
         (DeleteTopics, ..=2, TopicDeletionDisabled) => InvalidRequest,
@@ -80,7 +82,8 @@ pub fn produce(error: &ProduceError) -> ErrorCode {
     }
 }
 
-/// Like [`produce`], but a partition that exists without a replica on this broker has another leader.
+/// Like [`produce`], but returns NOT_LEADER_OR_FOLLOWER for a partition that exists in the metadata
+/// and has no replica on this broker.
 pub fn produce_in(image: &Image, id: PartitionId, error: &ProduceError) -> ErrorCode {
     match error {
         ProduceError::NotServed(NotServed::UnknownPartition) if image.partition(id).is_some() => {
@@ -440,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_is_replaced_only_for_its_api_and_versions() {
+    fn an_error_code_is_replaced_only_for_the_apis_and_versions_that_lack_it() {
         use {Api::*, ErrorCode::*};
         for (api, version, code, expected) in [
             (SyncGroup, 5, CoordinatorLoadInProgress, RebalanceInProgress),

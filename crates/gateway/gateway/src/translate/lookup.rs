@@ -103,8 +103,8 @@ pub fn wire_ids<'a>(ids: impl IntoIterator<Item = &'a BrokerId>) -> Vec<messages
     ids.into_iter().map(|id| id.get().into()).collect()
 }
 
-/// Returns the producer of a transactional request. A negative id or epoch gets the same error as
-/// any other value that does not match the coordinator's.
+/// Returns the producer of a transactional request. A negative id or epoch gets the error that the
+/// coordinator returns for a wrong id or epoch.
 pub fn producer(id: i64, epoch: i16) -> Result<Producer, TxnError> {
     if id < 0 {
         return Err(TxnError::InvalidProducerIdMapping);
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fresh_ids_do_not_look_like_options() {
+    fn new_topic_ids_never_start_with_a_dash() {
         for _ in 0..1000 {
             assert!(!fresh_topic_id().to_string().starts_with('-'));
         }

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn depth_and_case_folding_are_limited() {
+    fn regex_nesting_depth_and_case_folding_are_limited() {
         let nested = |depth| compile(&format!("{}a{}", "(".repeat(depth), ")".repeat(depth)));
         assert!(nested(50).unwrap().is_match("a"));
         assert!(nested(70).is_none());

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_wire::ErrorCode;
 
-/// The error message of a denial. Only the audit log has the reason.
+/// The error message of a denied request. It gives no reason: only the audit log does.
 pub const DENIED: &str = "authorization failed";
 
 /// The error code and the error message that a response carries for a request, or for one of its

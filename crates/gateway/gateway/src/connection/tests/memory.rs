@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The memory that is charged, in all budgets.
+/// Returns the bytes that are charged to all memory budgets together.
 fn used(budget: &MemoryBudget) -> usize {
     budget.usage().iter().map(|usage| usage.used).sum()
 }
@@ -40,8 +40,7 @@ async fn an_exhausted_budget_pauses_reading_until_a_request_completes() {
     assert_eq!(used(&budget), 0);
 }
 
-/// `bounded-resources`: partially received frames count against the memory budget and cannot
-/// deadlock.
+/// Partially received frames count against the memory budget and cannot deadlock.
 #[tokio::test]
 async fn unfinished_frames_are_bounded_by_the_budget_and_finish_one_after_another() {
     const FRAME_BYTES: usize = 900 << 10;
@@ -81,7 +80,7 @@ async fn unfinished_frames_are_bounded_by_the_budget_and_finish_one_after_anothe
     assert_eq!(used(&budget), 0);
 }
 
-/// `bounded-resources`: clients that send large frames slowly do not starve small requests.
+/// Clients that send large frames slowly do not starve small requests.
 #[tokio::test]
 async fn slow_large_frames_do_not_starve_small_ones() {
     let budget = MemoryBudget::new(Some(1 << 20));
@@ -103,10 +102,9 @@ async fn slow_large_frames_do_not_starve_small_ones() {
     }
 }
 
-/// `bounded-resources`: the decoded size is charged to the budget, and frames waiting to be decoded
-/// cannot deadlock.
+/// The decoded size is charged to the budget, and frames waiting to be decoded cannot deadlock.
 #[tokio::test]
-async fn the_decoded_form_is_charged_and_cannot_block_itself() {
+async fn decoded_size_is_charged_and_a_request_larger_than_the_budget_still_runs() {
     let budget = MemoryBudget::new(Some(4 << 20));
     let mut fixture = fixture(settings(), Some(budget.clone())).await;
     fixture.send(b"w1").await;
@@ -132,10 +130,9 @@ async fn the_decoded_form_is_charged_and_cannot_block_itself() {
     assert_eq!(used(&budget), 0);
 }
 
-/// `bounded-resources`: a read buffer sized after the previous large frame is charged when it is
-/// allocated.
+/// A read buffer sized after the previous large frame is charged when it is allocated.
 #[tokio::test]
-async fn a_large_first_read_is_charged() {
+async fn a_large_read_buffer_is_charged_when_it_is_allocated() {
     let budget = MemoryBudget::new(Some(4 << 20));
     let mut fixture = fixture(settings(), Some(budget.clone())).await;
     fixture.send(&vec![b'f'; 900_000]).await;
@@ -147,8 +144,8 @@ async fn a_large_first_read_is_charged() {
     assert_eq!(used(&budget), 0);
 }
 
-/// `bounded-resources`: long-running large requests never block small ones, and time out if they
-/// block large ones.
+/// Long-running large requests never block small requests, and time out if they block other large
+/// requests.
 #[tokio::test]
 async fn large_long_polls_do_not_starve_other_requests() {
     let budget = MemoryBudget::new(Some(1 << 20));
@@ -178,7 +175,7 @@ async fn large_long_polls_do_not_starve_other_requests() {
     );
 }
 
-/// `bounded-resources`: small long polls complete early when another request is waiting for memory.
+/// Small long polls complete early when another request is waiting for memory.
 #[tokio::test]
 async fn small_long_polls_do_not_starve_other_requests() {
     let budget = MemoryBudget::new(Some(4 << 20));
@@ -211,7 +208,8 @@ async fn requests_behind_an_unread_response_delay_no_other_tenant() {
             ..settings()
         };
         let mut fixture = fixture(parked, Some(Arc::clone(&budget))).await;
-        // The first request waits, so that the others are read before the response exists.
+        // The first request blocks, so that the later requests are read before any response is
+        // built.
         for body in [&b"w"[..], b"e", &[b'd'; 1000], &[b'd'; 1000], &[b'd'; 1000]] {
             fixture.send(body).await;
         }
@@ -226,7 +224,7 @@ async fn requests_behind_an_unread_response_delay_no_other_tenant() {
 }
 
 #[tokio::test]
-async fn unread_responses_are_charged_and_stop_their_tenant() {
+async fn unread_responses_are_charged_and_pause_the_requests_of_their_tenant() {
     let budget = MemoryBudget::new(Some(2 << 20));
     let mut greedy = Vec::new();
     for _ in 0..10 {
@@ -238,7 +236,8 @@ async fn unread_responses_are_charged_and_stop_their_tenant() {
     modest.send(b"2").await;
     within_limit(modest.receive()).await;
     assert!((3 * EXPANDED_BYTES..2 << 20).contains(&used(&budget)));
-    // The connections are served in any order, and one that is left unread would be closed.
+    // Read all connections concurrently: the broker serves them in any order, and closes a
+    // connection whose response stays unread.
     let responses = futures::future::join_all(greedy.iter_mut().map(Fixture::receive));
     for response in within_limit(responses).await {
         assert_eq!(response.len(), EXPANDED_BYTES);
@@ -246,9 +245,10 @@ async fn unread_responses_are_charged_and_stop_their_tenant() {
     assert_eq!(used(&budget), 0);
 }
 
-/// The holder parks its request, leaves its frame unfinished, or does not read.
+/// A connection holds the memory in one of three ways: its request blocks, its frame is incomplete,
+/// or its client does not read the response.
 #[tokio::test]
-async fn memory_that_another_tenant_needs_is_taken_back() {
+async fn a_stalled_connection_is_closed_when_another_tenant_needs_its_memory() {
     const BYTES: usize = 500 << 10;
     let case = async |first: u8, missing: usize, expands: bool| {
         let budget = MemoryBudget::new(Some(2 << 20));
@@ -258,7 +258,8 @@ async fn memory_that_another_tenant_needs_is_taken_back() {
         };
         let mut holder = fixture(parked, Some(Arc::clone(&budget))).await;
         if expands {
-            // The first request waits, so that the large one is read before the response exists.
+            // The first request blocks, so that the large request is read before any response is
+            // built.
             holder.send(b"w").await;
             holder.send(b"e").await;
         }
@@ -290,7 +291,7 @@ async fn memory_that_another_tenant_needs_is_taken_back() {
 }
 
 #[tokio::test]
-async fn a_tenant_that_queues_behind_itself_is_not_closed() {
+async fn a_blocked_request_is_not_reclaimed_if_only_its_own_tenant_waits_for_memory() {
     let budget = MemoryBudget::new(Some(1 << 20));
     let mut fixture = fixture(settings(), Some(Arc::clone(&budget))).await;
     fixture.send(&[b'w'; 200 << 10]).await;
@@ -301,7 +302,7 @@ async fn a_tenant_that_queues_behind_itself_is_not_closed() {
 }
 
 #[tokio::test]
-async fn nothing_is_charged_before_the_login() {
+async fn no_request_memory_is_charged_before_the_login() {
     let budget = MemoryBudget::new(Some(1 << 20));
     let mut stranger = fixture_of(None, settings(), Arc::clone(&budget)).await;
     stranger.send(&[b'w'; 60 << 10]).await;
@@ -310,7 +311,7 @@ async fn nothing_is_charged_before_the_login() {
 }
 
 #[tokio::test]
-async fn busy_connections_leave_the_thread_to_another_tenant() {
+async fn busy_connections_yield_the_network_thread_to_another_tenant() {
     let budget = MemoryBudget::new(None);
     let settings = settings();
     let mut modest = fixture_of(Some("b"), settings.clone(), Arc::clone(&budget)).await;

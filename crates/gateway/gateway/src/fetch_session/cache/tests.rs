@@ -104,7 +104,7 @@ async fn an_incremental_response_lists_only_changed_partitions() {
 }
 
 #[tokio::test]
-async fn the_first_success_after_an_error_is_included() {
+async fn a_partition_is_listed_in_the_first_response_after_its_error_clears() {
     let sessions = FetchSessions::new(10);
     let now = Instant::now();
     let id = open(&sessions, 1, now);
@@ -158,7 +158,7 @@ async fn wrong_session_id_epoch_or_topic_key_is_rejected() {
 }
 
 #[tokio::test]
-async fn a_concurrent_request_invalidates_the_earlier_one() {
+async fn a_second_request_on_a_fetch_session_invalidates_the_pending_request() {
     let sessions = FetchSessions::new(10);
     let now = Instant::now();
     let id = open(&sessions, 1, now);
@@ -197,7 +197,7 @@ async fn a_session_ends_when_it_is_closed_or_empty() {
 }
 
 #[tokio::test]
-async fn a_full_cache_evicts_the_idle_and_the_smaller() {
+async fn a_full_cache_evicts_idle_sessions_and_smaller_sessions() {
     let sessions = FetchSessions::new(2);
     let now = Instant::now();
     let small = open(&sessions, 1, now);
@@ -223,7 +223,7 @@ async fn a_full_cache_evicts_the_idle_and_the_smaller() {
 }
 
 #[tokio::test]
-async fn the_epoch_wraps_to_one() {
+async fn the_session_epoch_wraps_to_one() {
     let mut session = Session::new(false, &[]);
     session.next_epoch = i32::MAX;
     session.advance_epoch();
@@ -251,15 +251,14 @@ fn session_size_is_bounded() {
     assert_eq!(
         grown.unwrap_err(),
         SessionError::NotFound,
-        "bounded-resources"
+        "a session must not grow beyond the memory limit"
     );
     assert_eq!(sessions.len(), 0);
 }
 
-/// `bounded-resources`: the total number of cached partitions is bounded even if every fetch opens
-/// a large session.
+/// The total number of cached partitions is bounded even if every fetch opens a large session.
 #[tokio::test]
-async fn all_sessions_together_are_bounded() {
+async fn the_total_size_of_all_fetch_sessions_is_bounded() {
     let sessions = FetchSessions::new(1_000);
     let now = Instant::now();
     let opened = (0..7).map(|_| open(&sessions, 100_000, now));
@@ -277,7 +276,7 @@ async fn all_sessions_together_are_bounded() {
 
 #[test]
 fn a_fetch_session_evicts_only_from_a_tenant_that_holds_more() {
-    // First the slots run out, then the bytes.
+    // The cache is limited by its number of sessions in the first case, and by bytes in the second.
     for (slots, bytes) in [(4, BYTES_MAX), (1_000, 4 * 54_000)] {
         let sessions = FetchSessions::new(0);
         let now = Instant::now();

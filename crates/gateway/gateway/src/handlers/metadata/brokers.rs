@@ -9,11 +9,12 @@ use crate::{
     translate::endpoints::endpoint,
 };
 
-/// Returns whether the response lists a fenced broker. Clients take a missing broker for removed,
-/// and must not do so sooner after a failure than with Kafka (ADR 54).
+/// Returns whether a Metadata response still lists a fenced broker. Clients treat a missing broker
+/// as removed. Ottla fences sooner than Kafka, so it lists the broker until Kafka's session timeout
+/// would have expired (ADR 54).
 ///
-/// Admin clients, which name no topic, and Ottla's own client send requests to every listed broker,
-/// so they get only live ones.
+/// Admin clients (recognized by naming no topic) and Ottla's own client send requests to every
+/// listed broker, so they get only live brokers.
 pub(super) fn is_still_listed(
     cx: &RequestContext,
     request: &MetadataRequest,
@@ -30,8 +31,8 @@ pub(super) fn is_still_listed(
         && fenced_at.is_some_and(|at| at.elapsed() < KAFKA_BROKER_SESSION)
 }
 
-/// Returns the brokers on `listener` that are live or still listed. If none is live, this broker is
-/// among them, so the client can retry.
+/// Returns the brokers on `listener` that are live, or fenced but still listed. If all brokers are
+/// fenced, this broker is included, so that the client has an address to retry.
 pub(super) fn advertised_brokers<'a>(
     image: &'a Image,
     own: BrokerId,

@@ -1,4 +1,4 @@
-//! One partition of a Produce request, and how far its batch has come.
+//! One partition of a Produce request, and the state of its batch.
 
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
@@ -21,17 +21,19 @@ pub(super) struct Entry {
 pub(super) enum State {
     /// The partition exists, and its records are unchecked.
     Resolved(PartitionId, Arc<TopicSettings>, BytesMut),
-    /// The batch is well formed. It has a schema check until it passes that.
+    /// The batch is well formed. The [`SchemaCheck`] is present while schema validation is pending.
     Valid(ProduceEntry, Option<Box<SchemaCheck>>),
-    /// The broker has the batch.
+    /// The batch is queued on its partition's shard.
     Queued(PartitionId),
-    /// The batch is named if its producer will send it again, before any later one (guarantee
+    /// The batch is rejected. The partition and header are present if the producer will retry the
+    /// batch, so that the shard can keep later batches from overtaking it (guarantee
     /// `idempotent-writes`).
     Rejected(Rejection, Option<(PartitionId, BatchHeader)>),
 }
 
 impl Entry {
-    /// Rejects the entry. An earlier rejection is replaced, but stays retriable.
+    /// Rejects the entry. If it was already rejected, the error is replaced, but whether the
+    /// producer retries is kept and `is_retriable` is ignored.
     pub(super) fn reject(&mut self, rejection: Rejection, is_retriable: bool) {
         let retried = match &self.state {
             State::Valid(batch, _) => is_retriable.then_some((batch.id, batch.header)),
@@ -56,11 +58,13 @@ impl Entry {
 /// The progress of a batch that has not passed schema validation.
 pub(super) struct SchemaCheck {
     pub(super) settings: Arc<TopicSettings>,
-    /// `None` until all records have been checked.
+    /// Why the batch fails validation. `None` while the check is unfinished.
     pub(super) rejection: Option<Rejection>,
-    /// The number of records that have been checked, and the errors among them.
+    /// The number of records checked so far.
     pub(super) checked: usize,
+    /// The violations in the records checked so far.
     pub(super) errors: Vec<RecordError>,
+    /// The time spent on checking this batch so far.
     pub(super) spent: Duration,
 }
 

@@ -64,8 +64,10 @@ impl Produce {
                     rejected(index, ErrorCode::UnknownServerError.into())
                 }
             };
-            // With a log start offset, Java's producer reacts to this error by aborting a transaction,
-            // but by resending an idempotent batch in a new epoch, which may store it twice (ADR 53).
+            // Given a log start offset, Java's producer handles UNKNOWN_PRODUCER_ID in one of two
+            // ways. A transactional producer aborts, which is safe. An idempotent producer resends
+            // in a new epoch, which may store the batch twice. So only the former gets one (ADR
+            // 53).
             if row.error_code == ErrorCode::UnknownProducerId.code()
                 && self.request.transactional_id.is_some()
             {

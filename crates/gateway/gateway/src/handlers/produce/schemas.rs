@@ -1,12 +1,14 @@
 //! Validates the records of topics with schema validation.
 //!
-//! Batches are first checked against cached schemas, and those that fail are checked again against
-//! the current ones. So valid records do not wait for the registry, and a schema that was just
-//! registered on another node is never rejected. The connection reads no further request meanwhile.
+//! Batches are first checked against cached schemas. Batches that fail are checked again after a
+//! refresh from the registry. So valid records do not wait for the registry, and a schema that was
+//! just registered on another node is never rejected. The connection reads no further request
+//! meanwhile.
 //!
 //! # Invariants
-//! * A request gives up its slot to a tenant that has none after a slice of time, also in the
-//!   middle of a record, and resumes with that record (guarantee `tenant-fairness`).
+//! * After a time slice, a request gives up its thread if a tenant without one is waiting. It may
+//!   stop in the middle of a record, and then checks that record again (guarantee
+//!   `tenant-fairness`).
 //! * Validation stops at the request's deadline, and when its caller is dropped.
 
 #[cfg(test)]
@@ -37,19 +39,20 @@ use crate::{
 
 /// Maximum decompressed size of a batch, which is held in memory while it is checked.
 const DECOMPRESSED_BYTES_MAX: usize = 32 << 20;
-/// Maximum number of invalid records reported per request, apart from one for each batch (guarantee
-/// `bounded-resources`).
+/// Maximum number of invalid records reported per request. It is divided among the batches and
+/// rounded up, so each batch can report at least one.
 const RECORD_ERRORS_MAX: usize = 1000;
-/// The time on a thread after which a batch is rejected for good.
+/// Maximum total time for validating one batch. A slower batch gets a non-retriable error.
 const BATCH_TIME_MAX: Duration = Duration::from_secs(5);
-/// A request's slice doubles with each turn, so that a large record gets through under contention.
+/// The first time slice of a request. Each further slice doubles, up to `SLICE_MAX`, so that a
+/// large record can finish even under contention.
 const SLICE_MIN: Duration = Duration::from_millis(20);
 const SLICE_MAX: Duration = Duration::from_millis(320);
-/// Between records, the clock is read after this many bytes or 16 records.
+/// Between records, the deadline is checked after this many bytes, or after 16 small records.
 const BYTES_PER_CHECK: usize = 16 << 10;
 const RECORD_BYTES_MIN: usize = BYTES_PER_CHECK / 16;
 
-/// One request's stay on a thread.
+/// One uninterrupted run of a request's schema validation on a blocking thread.
 struct Turn<'a> {
     source: &'a dyn SchemaSource,
     may_describe: &'a dyn Fn(&str) -> bool,
@@ -129,7 +132,8 @@ impl Produce {
             })
     }
 
-    /// Drops the checks that pass, and records the errors of the others.
+    /// Runs the pending schema checks for one turn. A batch that passes loses its `SchemaCheck`,
+    /// and a batch that fails keeps it with the rejection.
     fn take_turn(mut self, cx: &RequestContext, turn: &Turn<'_>) -> Produce {
         let image = cx.image();
         for entry in &mut self.entries {
@@ -234,7 +238,7 @@ impl SchemaCheck {
             let mut all = checks.iter_mut().flatten();
             match all.try_for_each(|check| check(&record)) {
                 Ok(()) => {}
-                // The verdict on an interrupted record means nothing.
+                // The check was interrupted, so its error says nothing about the record.
                 Err(_) if is_stopped.get() => break,
                 Err(violation) => self.errors.push(RecordError {
                     batch_index,

@@ -27,7 +27,8 @@ const ADMIN_CLIENT: &str = "__admin_client";
 const METADATA_WAIT: Duration = Duration::from_millis(500);
 
 impl Produce {
-    /// Creates the entries, unless the request should wait for newer metadata.
+    /// Looks up the partitions and creates the entries. Returns `false`, and creates no entries, if
+    /// the request should first wait for newer metadata.
     pub(super) fn try_resolve(&mut self, cx: &RequestContext) -> bool {
         let topics = Topics::resolve(cx, &self.request);
         let is_ready = topics.is_ready(cx, &self.request);

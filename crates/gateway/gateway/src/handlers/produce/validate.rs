@@ -1,8 +1,8 @@
 //! Validates the batches of one Produce request in order.
 //!
 //! # Invariant
-//! The limits on decompressed bytes (guarantee `bounded-resources`) and on reported record errors
-//! (guarantee `bounded-resources`) apply to the whole request.
+//! The limits on decompressed bytes and on reported record errors apply to the whole request
+//! (guarantee `bounded-resources`).
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ const ZSTD_VERSION_MIN: i16 = 7;
 /// Maximum number of per-record errors in one Produce response, which bounds the response size.
 pub(super) const RECORD_ERRORS_MAX: usize = 10_000;
 
-/// Runs `job` on a blocking thread of `pool`. The job holds `slot` and the request's memory until it
-/// returns. Its token is cancelled if the caller stops waiting.
+/// Runs `job` on a blocking thread of `pool`. The job holds `slot` and the request's memory until
+/// it returns. Its token is cancelled if the caller stops waiting.
 pub(super) async fn run_with_permit<T: Send + 'static>(
     slot: impl Send + 'static,
     tasks: &TaskTracker,
@@ -47,13 +47,13 @@ pub(super) async fn run_with_permit<T: Send + 'static>(
 
 impl Produce {
     /// Validates batches on the connection's task until the inline decompression budget is used up.
-    /// Returns whether none is left.
+    /// Returns whether all batches were validated.
     pub(super) fn try_validate(&mut self, now: WallClockMs, version: i16) -> bool {
         self.validate(now, version, DecompressionBudget::inline(), || false)
     }
 
-    /// Validates the remaining batches, whose decompression can take much CPU and memory (guarantee
-    /// `bounded-resources`).
+    /// Validates the remaining batches on a blocking thread, because their decompression can take
+    /// much CPU time and memory.
     pub(super) async fn validate_on_thread(
         mut self,
         cx: &RequestContext,
@@ -80,7 +80,8 @@ impl Produce {
         run_with_permit(slot, &cx.shared.tasks, &Handle::current(), permit, job).await
     }
 
-    /// Returns false if it stopped at a batch that exceeds an inline `budget`.
+    /// Validates the unchecked batches in order. Returns `false` if it stopped early, at a batch
+    /// that exceeds an inline decompression `budget`.
     fn validate(
         &mut self,
         now: WallClockMs,
@@ -189,7 +190,7 @@ mod tests {
         produce.entries
     }
 
-    /// Returns the request after inline validation, and whether that was enough.
+    /// Runs inline validation. Returns the request, and whether all its batches were validated.
     fn begin(
         settings: &Arc<TopicSettings>,
         batches: impl IntoIterator<Item = BytesMut>,
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn retriable_rejections_are_recorded() {
+    fn a_rejected_batch_is_recorded_only_if_its_producer_will_retry_it() {
         let mut corrupt = batch(0, 1);
         let last = corrupt.len() - 1;
         corrupt[last] ^= 1;
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_abandoned_job_keeps_its_permit() {
+    async fn a_blocking_job_holds_its_memory_permit_after_its_caller_is_dropped() {
         let semaphore = Arc::new(tokio::sync::Semaphore::new(2));
         let tasks = TaskTracker::new();
         let (started, start_signal) = tokio::sync::oneshot::channel();

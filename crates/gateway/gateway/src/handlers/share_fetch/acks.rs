@@ -13,7 +13,8 @@ use ottla_wire::{
 
 use crate::translate::{Rejection, reject};
 
-/// Maximum number of ranges in one request. Each needs 24 bytes for as little as one on the wire.
+/// Maximum number of offset ranges in one request. A range takes 24 bytes of memory, but may take
+/// only one byte on the wire.
 const RANGES_MAX: usize = 100_000;
 
 type Parsed = Result<Vec<AckBatch>, Rejection>;
@@ -59,14 +60,13 @@ fn append(
     budget: &mut usize,
 ) -> Result<(), AckError> {
     let previous_end = acks.last().map_or(0, |(offsets, _)| offsets.end.get());
-    if ![
+    let bounds = [
         previous_end,
         batch.first_offset,
         batch.last_offset,
         i64::MAX - 1,
-    ]
-    .is_sorted()
-    {
+    ];
+    if !bounds.is_sorted() {
         return Err(AckError::OutOfOrder);
     }
     let offsets = batch.last_offset - batch.first_offset + 1;

@@ -83,7 +83,8 @@ fn acquired(acquired: &Acquired) -> AcquiredRecords {
 
 fn rejection(error: &PartitionError) -> Rejection {
     match error {
-        // Share consumers know the error codes of every Fetch version.
+        // The code needs no adapting to the API version: every share consumer knows all of Fetch's
+        // error codes.
         PartitionError::Log(error) => Rejection::new(error_code::fetch(error), error),
         PartitionError::Share(error) => Rejection::new(error_code::share(*error), error),
     }

@@ -1,4 +1,4 @@
-//! Tests of the turns and deadlines of validation, with a check that yields on request.
+//! Tests of the time slices and deadlines of schema validation, with a fake record check.
 
 use futures::{FutureExt as _, future::BoxFuture};
 
@@ -11,7 +11,8 @@ use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use super::*;
 use crate::schema_source::{RecordCheck, SchemaViolation};
 
-/// Rejects the value `bad`. For `long` it runs the hook, then asks whether to proceed.
+/// A fake schema source that rejects the record value `bad`. For the value `long` it runs the
+/// test's hook, then asks whether validation may proceed.
 struct Source(Arc<dyn Fn() + Send + Sync>);
 
 impl std::fmt::Debug for Source {
@@ -70,7 +71,7 @@ fn batch(values: &[&str]) -> (SchemaCheck, ProduceEntry) {
     (SchemaCheck::new(Arc::new(settings)), entry)
 }
 
-/// Runs a turn whose slice is over, and returns whether the batch has passed.
+/// Runs one validation turn whose time slice has already ended. Returns whether the batch passed.
 fn take_turn(
     (pending, entry): &mut (SchemaCheck, ProduceEntry),
     (slots, abandoned): (&Budget, &CancellationToken),
@@ -121,7 +122,7 @@ fn validation_stops_when_its_client_leaves() {
 }
 
 #[test]
-fn a_batch_that_takes_too_long_is_rejected_for_good() {
+fn a_batch_that_validates_too_slowly_gets_a_non_retriable_error() {
     let slots = Budget::new("slots", 1);
     let abandoned = CancellationToken::new();
     let mut batch = batch(&["long"]);
