@@ -12,7 +12,8 @@ use ottla_wire::ErrorCode;
 use crate::Admin;
 
 const NAME_BYTES_MAX: usize = 256;
-/// Errors after which a change may still take effect, so that it is never rate-limited.
+/// Errors after which a change may still take effect. The audit entry of such a change is never
+/// rate-limited.
 const MAY_BE_APPLIED: [ErrorCode; 8] = [
     ErrorCode::RequestTimedOut,
     ErrorCode::CoordinatorNotAvailable,
@@ -24,8 +25,11 @@ const MAY_BE_APPLIED: [ErrorCode; 8] = [
     ErrorCode::UnknownServerError,
 ];
 
-/// Starts the entry of a change. The description must not contain secrets. Configs, and names of
-/// other resources than the subject, must follow the first `: ` or `, `, where its details begin.
+/// Starts the audit entry for a change, whose description must not contain secrets.
+///
+/// The text from the first `: ` or `, ` on is the event's *details*, which only clients that may
+/// describe configs can see. Config values, and names of resources other than the subject, must be
+/// in that part.
 pub(crate) fn audit(cx: &RequestContext, change: String) -> AuditedChange {
     AuditedChange {
         cx: cx.clone(),
@@ -46,7 +50,8 @@ pub(crate) struct AuditedChange {
 }
 
 impl AuditedChange {
-    /// Names the resource whose readers may see the change. The default is the cluster.
+    /// Sets the resource that the change is about. Clients that may describe the resource can see
+    /// the change's event. The default is the cluster.
     pub(crate) fn about(mut self, subject: Subject) -> AuditedChange {
         self.subject = subject;
         self
@@ -102,7 +107,8 @@ impl Drop for AuditedChange {
         {
             return;
         }
-        // Any client can provoke NOT_COORDINATOR, for as many group names as it likes.
+        // Record no event for NOT_COORDINATOR, because any client can provoke it for any number of
+        // group names.
         let is_noise = |code| had_no_effect(code) || code == ErrorCode::NotCoordinator;
         if !self.result.is_some_and(is_noise) {
             self.record_event();

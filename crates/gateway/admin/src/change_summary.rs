@@ -131,7 +131,8 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
     }
 }
 
-/// Returns the resource of each item of a command; none if the command is about the cluster.
+/// Returns the resource that each item of a command changes. The list is empty if the command is
+/// about the whole cluster.
 pub(crate) fn subjects(command: &Command, image: &Image) -> Vec<Subject> {
     fn each<T>(items: &[T], subject: impl Fn(&T) -> Subject) -> Vec<Subject> {
         items.iter().map(subject).collect()
@@ -172,7 +173,8 @@ pub(crate) fn subjects(command: &Command, image: &Image) -> Vec<Subject> {
     }
 }
 
-/// Of the source config, only the values that say where the credentials go are shown.
+/// Describes a mirror's options for the audit log. The values of its client properties are hidden,
+/// except those that determine where and how the credentials are sent.
 fn mirror_options(options: &MirrorOptions) -> String {
     let access = match options.access() {
         CopiedAccess::Nothing => "none",
@@ -199,7 +201,8 @@ fn mirror_options(options: &MirrorOptions) -> String {
         ];
         let is_public = PUBLIC.iter().any(|suffix| key.ends_with(suffix));
         let shown = if is_public { &value.0[..] } else { b"[hidden]" };
-        // A line of a private key that lacks its continuation backslash is parsed as a key.
+        // Omit keys without a dot. They may be lines of a private key that were parsed as config
+        // keys because a continuation backslash was missing.
         if key.contains('.') {
             items.push(quoted(&format!("{key}={}", String::from_utf8_lossy(shown))));
         }
@@ -246,7 +249,7 @@ fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
     )
 }
 
-/// Quotes text that could pass for several items of a list.
+/// Quotes text that contains `, `, which could otherwise be mistaken for several items of a list.
 fn quoted(text: &str) -> String {
     if text.contains(", ") {
         format!("{text:?}")

@@ -63,7 +63,7 @@ pub(crate) async fn execute_one<T>(
     result
 }
 
-/// The `extract` of a command that has no result.
+/// The `extract` argument of [`execute_one`] for a command that returns no payload.
 pub(crate) fn done(outcome: Outcome) -> Result<(), Outcome> {
     match outcome {
         Outcome::Done => Ok(()),

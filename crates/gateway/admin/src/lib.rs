@@ -1,8 +1,8 @@
 //! The administrative APIs of a broker: topics, configs, ACLs, users, groups and the cluster.
 //!
-//! Start at the tables: `routes.rs` has Kafka's APIs, and `service.rs` our own. The gateway handles
-//! connections, logins and quotas, and calls a handler with the decoded request. Nothing here is on
-//! the data path.
+//! Start at the route tables: `routes.rs` has Kafka's APIs, and `service.rs` has Ottla's own. The
+//! gateway handles connections, logins and quotas, and calls a handler with the decoded request.
+//! Nothing here is on the data path.
 
 mod acls;
 mod audit;

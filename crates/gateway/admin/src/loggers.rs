@@ -92,7 +92,7 @@ pub trait Loggers: fmt::Debug + Send + Sync {
     /// Changes log levels atomically. `None` resets a logger to its startup level.
     ///
     /// # Errors
-    /// The change would turn off the audit log, or the logging backend rejects it.
+    /// Fails if the change would turn off the audit log, or the logging backend rejects it.
     fn change(&self, changes: &[(String, Option<LogLevel>)]) -> Result<(), LogLevelError>;
 }
 

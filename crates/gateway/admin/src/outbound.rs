@@ -1,7 +1,8 @@
-//! The gate for requests that make a node call an address or read a file (ADR 65).
+//! Authorizes requests that make a node connect to an address or read a file (ADR 65).
 //!
-//! A node sends its credentials to the voters, a mirror's source can grant rights here, and whoever
-//! chooses a trust store can log in as anyone.
+//! Such requests can escalate privileges: a node sends its credentials to any address that is added
+//! as a voter, a mirror copies ACLs from its source, and whoever chooses a trust store can log in
+//! as any user.
 
 use ottla_config::RequestedUse;
 use ottla_gateway::{

@@ -1,4 +1,5 @@
-//! The rows that administration adds to the gateway's route table. See [`routes!`] for their syntax.
+//! The routes of Kafka's admin APIs, which are added to the gateway's route table. See [`routes!`]
+//! for their syntax.
 
 use ottla_access::{Operation, Resource, ResourceType};
 use ottla_gateway::{Route, routes};

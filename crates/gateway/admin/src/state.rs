@@ -1,4 +1,4 @@
-//! What the administrative handlers need of their node, beyond the request context.
+//! The node state that the admin handlers need in addition to the request context.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,7 @@ pub struct Admin {
     /// The SCRAM users and mechanisms with which this node logs in to other nodes.
     pub own_credentials: Vec<(String, ScramMechanism)>,
     pub events: ottla_events::Events,
-    /// `None` without a bucket.
+    /// Access to tiered storage and backups. `None` if no bucket is configured.
     pub remote: Option<Remote>,
     pub mirrors: Option<Mirrors>,
     /// How the broker connects to other nodes.

@@ -1,4 +1,5 @@
-//! DescribeClients: this broker's clients. Without DESCRIBE on the cluster, only the caller's own.
+//! DescribeClients: lists this broker's clients. A caller without DESCRIBE on the cluster sees only
+//! the clients of its own tenant.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,8 @@ pub(crate) async fn describe(
     cx: &RequestContext,
     request: DescribeClientsRequest,
 ) -> Result<DescribeClientsResponse, Rejection> {
-    let (now, sees_all) = (cx.clock().now(), cx.allows_item(Resource::CLUSTER));
+    let now = cx.clock().now();
+    let sees_all = cx.allows_item(Resource::CLUSTER);
     let mut connections = cx.clients().all();
     connections.retain(|connection| sees_all || connection.identity.tenant == cx.peer.tenant);
     let mut rows = BTreeMap::new();
@@ -35,7 +37,7 @@ pub(crate) async fn describe(
             since,
             client,
         } = &**connected;
-        // Any user can push under an instance id, so each gets a row.
+        // Any user can push metrics under any instance id, so each principal gets its own row.
         let details = (
             identity.address.ip(),
             &identity.client_id,

@@ -1,4 +1,4 @@
-//! PushTelemetry: takes the metrics of a client.
+//! PushTelemetry: accepts the metrics of a client (KIP-714).
 
 use ottla_gateway::{RequestContext, telemetry::Push, translate::error_code};
 use ottla_wire::messages::{PushTelemetryRequest, PushTelemetryResponse};

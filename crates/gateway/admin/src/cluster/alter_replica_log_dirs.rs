@@ -30,7 +30,8 @@ pub(crate) async fn handle(
     })
 }
 
-/// Calls `alter` once for each partition. As in Kafka, the last directory that names it counts.
+/// Calls `alter` once for each partition, and builds the response. If several directories name a
+/// partition, the last directory wins, as in Kafka.
 fn respond(
     request: &AlterReplicaLogDirsRequest,
     alter: impl Fn(&str, i32, &str) -> ErrorCode,

@@ -1,4 +1,5 @@
-//! DescribeBalancer, StartBalancer, AlterBrokerFlag, AlterReplicationFactor and AdoptTopics (ADR 45).
+//! DescribeBalancer, StartBalancer, AlterBrokerFlag, AlterReplicationFactor and AdoptTopics (ADR
+//! 45).
 
 use std::collections::BTreeSet;
 

@@ -57,7 +57,8 @@ pub(crate) async fn handle(
         .with_cluster_authorized_operations(operations)
 }
 
-/// The controller id is that of the active controller, or -1 if there is none.
+/// Lists the controllers. The response's controller id is the active controller, or -1 if there is
+/// none.
 async fn controllers(cx: &RequestContext) -> DescribeClusterResponse {
     let quorum = cx
         .describe_quorum(cx.deadline(QUORUM_TIMEOUT_MS))

@@ -18,7 +18,8 @@ use ottla_wire::{
     },
 };
 
-/// Shorter than the request timeout of Kafka's tools, so that they show why there is no description.
+/// Shorter than the request timeout of Kafka's tools, so that they show the error instead of timing
+/// out themselves.
 const TIMEOUT_MS: i32 = 10_000;
 
 pub(crate) async fn handle(
@@ -33,7 +34,8 @@ pub(crate) async fn handle(
             return response.with_error_message(Some(error.to_string().into()));
         }
     };
-    let (version, now) = (cx.version(), cx.clock().wall());
+    let version = cx.version();
+    let now = cx.clock().wall();
     let topics = request
         .topics
         .iter()
@@ -58,8 +60,8 @@ pub(crate) async fn handle(
     response.with_nodes(nodes.collect())
 }
 
-/// Returns the controllers' addresses. One that should vote is listed even if it is no member, as after
-/// it has lost its disk.
+/// Returns the controllers' addresses. A controller that is configured as a voter is listed even if
+/// it is not in the quorum, for example after it has lost its disk.
 pub(super) fn controllers(
     cx: &RequestContext,
     quorum: Option<&QuorumDescription>,
@@ -83,7 +85,8 @@ pub(super) fn controllers(
         .iter()
         .flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers));
     let members = members.filter_map(|member| Some((member.node_id, member.address.clone()?)));
-    // A node without a list of voters knows itself only by the address of its socket.
+    // If no voters are configured, the quorum knows this node only by its socket address, so prefer
+    // its advertised address.
     let server = &cx.config().server;
     let own = server
         .listeners
@@ -91,7 +94,8 @@ pub(super) fn controllers(
         .first()
         .and_then(|listener| listener.advertised.clone());
     let own = own.filter(|(_, port)| *port != 0 && server.quorum.voters().is_empty());
-    // Later addresses replace earlier ones. A voter may have moved since it was added.
+    // Later addresses in this chain override earlier addresses, because a voter may have moved
+    // since it was added.
     let added = image.quorum.added.clone().into_iter();
     added
         .chain(configured)

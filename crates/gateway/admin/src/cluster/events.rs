@@ -1,4 +1,4 @@
-//! DescribeEvents: the part of this broker's history that the caller may see (ADR 40).
+//! DescribeEvents: returns the events in this broker's history that the caller may see (ADR 40).
 
 use std::collections::BTreeMap;
 
@@ -34,8 +34,8 @@ pub(crate) async fn describe(
             && kinds.contains(&event.kind)
             && (request.node < 0 || event.nodes.contains(&request.node))
     });
-    // The limit applies to each kind, severity and principal, so that a flood hides no others
-    // (guarantee `tenant-fairness`).
+    // The limit applies separately to each combination of kind, severity and principal, so that a
+    // flood of similar events cannot hide other events.
     let mut counts = BTreeMap::new();
     for event in matching {
         let count = counts
@@ -52,7 +52,8 @@ pub(crate) async fn describe(
     Ok(response)
 }
 
-/// Applies the filters by topic and group, and the caller's ACLs.
+/// Converts an event to a response row. Returns `None` if the request's topic or group filter or
+/// the caller's ACLs exclude the event.
 fn row(
     cx: &RequestContext,
     request: &DescribeEventsRequest,

@@ -1,4 +1,5 @@
-//! DescribeHealth: whether this broker's metadata is current, and what no Kafka API reports.
+//! DescribeHealth: reports whether this broker's metadata is current, and the problems that no
+//! Kafka API reports.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use ottla_wire::messages::{
 
 use crate::Admin;
 
-/// How long the active controller gets to describe the voters. Their links are unknown after that.
+/// How long to wait for the active controller to describe the voters. After a timeout, the state of
+/// the network links between voters is reported as unknown.
 const VOTERS_TIMEOUT_MS: i32 = 1_000;
 const NO_BUCKET: &str =
     "the cluster has records in a bucket, but ottla.remote.storage.url is not set";
@@ -25,7 +27,8 @@ pub(crate) async fn describe(
     cx: &RequestContext,
     request: DescribeHealthRequest,
 ) -> Result<DescribeHealthResponse, Rejection> {
-    // Every client may learn that it is served stale metadata, but not write to the metadata log.
+    // Any client may learn that this broker's metadata is stale. Confirming that it is current
+    // writes to the metadata log, and so requires DESCRIBE on the cluster.
     let sees_cluster = cx.allows(Operation::Describe, Resource::CLUSTER);
     let state = describe_state(cx, &request, sees_cluster);
     if !sees_cluster || request.confirm_timeout_ms <= 0 {
@@ -55,7 +58,8 @@ async fn describe_state(
     let broker = cx.broker();
     let timeout = Duration::from_millis(request.confirm_timeout_ms.try_into().unwrap_or(0));
     let reason = match broker.staleness() {
-        // A short gap may be an election, which the barrier waits for.
+        // Metadata that has been stale only briefly may be due to a controller election. The
+        // barrier waits for the election to end.
         known
             if sees_cluster
                 && known.map_or(Duration::ZERO, |staleness| staleness.age) < timeout =>
@@ -82,7 +86,8 @@ async fn describe_state(
     }
     let image = cx.image();
     let dirs = broker.log_dirs();
-    // An impaired disk is reported as such, and not as a full one.
+    // The metadata also marks a broker as full if a disk is degraded. Report that case as a
+    // degraded disk only, not as lack of space.
     let is_marked_full = image.broker(id).is_some_and(|own| own.is_full());
     let no_space = dirs.iter().any(|dir| !dir.failed && dir.full)
         || (is_marked_full && !dirs.iter().any(LogDirInfo::is_degraded));
@@ -141,7 +146,8 @@ fn broker_links(cx: &RequestContext) -> Vec<MeasuredLink> {
     links.collect()
 }
 
-/// Lists every link between two voters, as unknown if it has no current reading.
+/// Adds the network link between each pair of voters to the response. A link without a current
+/// measurement is reported as unknown.
 async fn add_voters(cx: &RequestContext, response: &mut DescribeHealthResponse) {
     let quorum = cx
         .describe_quorum(cx.deadline(VOTERS_TIMEOUT_MS))

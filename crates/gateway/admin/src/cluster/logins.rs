@@ -1,4 +1,5 @@
-//! Checks the logins of this broker and of the dedicated controllers for DescribeHealth.
+//! Checks for DescribeHealth that this broker and the dedicated controllers can authenticate to the
+//! other nodes.
 
 use futures::future::join_all;
 use tokio::time::{Duration, Instant};
@@ -12,9 +13,10 @@ use ottla_rpc::{
 use super::describe_quorum::controllers;
 use crate::Admin;
 
-/// The time for the whole check. A client waits 3 s for the response.
+/// The time limit of the whole check. A client waits 3 s for the response.
 const LIMIT: Duration = Duration::from_millis(2_250);
-/// How long the active controller gets to name the voters that this broker's configuration lacks.
+/// How long to wait for the active controller to return the addresses of voters that are not in
+/// this broker's configuration.
 const ADDRESSES_TIMEOUT_MS: i32 = 500;
 
 pub(super) async fn check(cx: &RequestContext) -> LoginReport {
@@ -35,7 +37,8 @@ pub(super) async fn check(cx: &RequestContext) -> LoginReport {
     }
     let mut requests = Vec::new();
     for target in &targets {
-        // The broker of a combined node has the credentials of its controller, and tries them.
+        // Ask only dedicated controllers to check their logins. On a combined node, the broker has
+        // the same credentials and checks them itself.
         if let Node::Controller(id) = target.node
             && image.broker(id).is_none()
         {
@@ -53,7 +56,8 @@ pub(super) async fn check(cx: &RequestContext) -> LoginReport {
     report
 }
 
-/// Returns the controllers' listeners. A voter without a known address goes into `report`.
+/// Returns the controllers' listeners. A voter without a known address is added to `report` as
+/// unchecked.
 async fn controller_targets<'a>(
     cx: &'a RequestContext,
     report: &mut LoginReport,

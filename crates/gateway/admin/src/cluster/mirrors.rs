@@ -27,7 +27,8 @@ use crate::{
 };
 
 const OPTIONS_BYTES_MAX: usize = 256 << 10;
-/// The problem of a mirror between a change of its state, or of the broker that runs it, and its next round.
+/// The problem that is reported for a mirror without a status yet. That is the case after its state
+/// has changed or another broker has taken it over, until its next round of checks.
 const NOT_CHECKED: &str = "not checked yet";
 const UNCHECKED_GAPS_MAX: usize = 100;
 
@@ -93,7 +94,8 @@ fn limits_access(cx: &RequestContext, request: &AlterMirrorRequest) -> Result<bo
     Ok(is_wanted && can_be_stored)
 }
 
-/// Applies the request, and tries the source if that changes how it is reached.
+/// Returns a mirror's options with the request's changes applied. Unless only the throttle has
+/// changed, it first connects to the source cluster to check them.
 async fn changed_options(
     cx: &RequestContext,
     request: &AlterMirrorRequest,
@@ -130,7 +132,8 @@ async fn changed_options(
     } else if !options.properties.is_empty()
         && (&options.bootstrap, &options.controllers) != (&before.bootstrap, &before.controllers)
     {
-        // The stored password must not be sent to an address of the caller's choice.
+        // Require the credentials again. Otherwise a caller could have the stored password sent to
+        // an address of the caller's choice.
         return reject(
             ErrorCode::InvalidRequest,
             "another address needs the source config again",
@@ -143,7 +146,8 @@ async fn changed_options(
         let mirrors = mirrors(cx)?;
         let name = request.name.to_string();
         let tried = options.clone();
-        // Reading key stores and the source's metadata takes too long for a network thread.
+        // Check on another runtime: reading key stores and the source's metadata takes too long for
+        // a network thread.
         let checking =
             ottla_bucket::runtime().spawn(async move { mirrors.check(&name, &tried).await });
         match checking.await {
@@ -182,7 +186,8 @@ pub(crate) async fn describe(
         let status = statuses.remove(name);
         let is_unchecked = status.is_none();
         let mut status = status.unwrap_or_else(unknown);
-        // `accept-gaps` also accepts those that are newer than the last check.
+        // Also list the gaps found since the mirror's last check, because `accept-gaps` accepts
+        // those gaps too.
         let mut gaps = gap_problems(&image, name);
         gaps.retain(|gap| !status.problems.contains(gap));
         status
@@ -221,7 +226,7 @@ fn row(name: &str, mirror: &Mirror, status: MirrorStatus, now: WallClockMs) -> D
         .with_notices(texts(status.notices))
 }
 
-/// Returns the first problem of each mirror, if this broker runs them.
+/// Returns the first problem of each mirror. The list is empty unless this broker runs the mirrors.
 pub(super) fn problems(cx: &RequestContext) -> Vec<StrBytes> {
     let mirrors = Admin::of(cx).mirrors.as_ref();
     let Some(statuses) = mirrors

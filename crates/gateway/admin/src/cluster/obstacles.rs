@@ -6,11 +6,12 @@ use ottla_metadata::{Image, PartitionRecord};
 use ottla_types::{BrokerId, PartitionId};
 use ottla_wire::messages::describe_health_response::PartitionObstacle;
 
-/// The most rows of each kind in a response.
+/// Maximum number of rows of each kind in a response.
 const ROWS_MAX: usize = 1_000;
 
-/// Lists this broker's failing replicas, the replicas that its clients cannot reach, the internal topics
-/// that it cannot create, and what each partition without a leader waits for.
+/// Lists what keeps partitions from working: internal topics that cannot be created, replicas that
+/// this broker's clients cannot reach, this broker's failing replicas, and partitions without a
+/// leader.
 pub(super) fn list(cx: &RequestContext, image: &Image) -> Vec<PartitionObstacle> {
     let broker = cx.broker();
     let own_id = broker.broker_id();
@@ -41,8 +42,8 @@ pub(super) fn list(cx: &RequestContext, image: &Image) -> Vec<PartitionObstacle>
     rows
 }
 
-/// Lists the internal topics that need more replicas than there are brokers. Such a setting cannot be
-/// refused at startup, because more brokers may follow.
+/// Lists the missing internal topics whose replication factor exceeds the number of brokers. Such a
+/// setting cannot be refused at startup, because more brokers may join later.
 fn impossible_internal_topics(cx: &RequestContext, image: &Image) -> Vec<PartitionObstacle> {
     let server = &cx.config().server;
     let brokers = image.brokers.len();
@@ -66,7 +67,7 @@ fn impossible_internal_topics(cx: &RequestContext, image: &Image) -> Vec<Partiti
     offsets.into_iter().chain(transactions).collect()
 }
 
-/// Says why a partition has no leader.
+/// Explains what the election of a partition without a leader is waiting for.
 fn awaited_by(image: &Image, record: &PartitionRecord) -> String {
     let brokers = |is_awaited: &dyn Fn(BrokerId) -> bool, conjunction: &str| {
         let awaited = record.replicas().iter().filter(|id| is_awaited(**id));

@@ -40,7 +40,8 @@ pub(crate) async fn handle(
         .with_error_message(message.map(Into::into))
 }
 
-/// Waits for the quorum itself, because the metadata may not have listed a new voter yet.
+/// Waits until the active controller no longer lists `node_id` as a voter. The metadata image is
+/// not proof enough: it may never have listed a voter that was added just before.
 async fn confirm(
     cx: &RequestContext,
     node_id: BrokerId,

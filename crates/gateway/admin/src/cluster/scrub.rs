@@ -1,4 +1,5 @@
-//! StartScrub and DescribeScrub: this broker's check of all its logs.
+//! StartScrub and DescribeScrub: start and report this broker's scrub, which verifies the checksums
+//! of all its stored batches.
 
 use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_wire::messages::{

@@ -1,7 +1,8 @@
 //! UpdateFeatures: finalizes feature levels, all or none (KIP-584).
 //!
-//! `ottla.version` can be raised, and `transaction.version` set either way. The levels of Kafka 4.4
-//! can be finalized too, but have no effect. The other features keep their level.
+//! `ottla.version` can be raised, and `transaction.version` can be raised or lowered.
+//! `metadata.version` and `share.version` can be raised to the levels of Kafka 4.4, without any
+//! effect. The levels of other features cannot be changed.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ use crate::controller_call::{Call, execute, missing_result};
 /// The wire code for a feature upgrade. Codes 2 and 3 are a safe and an unsafe downgrade.
 const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
-/// Only clients act on `transaction.version`: brokers serve both protocols at every level.
+/// The features whose level change has an effect. Only clients act on `transaction.version`:
+/// brokers serve both transaction protocols at every level.
 const CHANGEABLE: [&str; 2] = [Level::FEATURE, "transaction.version"];
 const RAISABLE: [&str; 2] = ["metadata.version", "share.version"];
 
@@ -106,7 +108,8 @@ fn check(
         return invalid(format!("level {level} would be an upgrade from {current}"));
     }
     if name == Level::FEATURE {
-        // The controller decides, and names every node that prevents the level.
+        // The controller validates `ottla.version`, and its error names each node that does not
+        // support the level.
         return Ok(());
     }
     let Some((lowest, highest)) = supported_levels(name) else {
@@ -134,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_feature_is_neither_lowered_nor_raised_beyond_its_range() {
+    fn a_feature_level_cannot_be_lowered_or_raised_beyond_its_supported_range() {
         let finalized = BTreeMap::from([
             ("metadata.version".to_owned(), 27),
             ("eligible.leader.replicas.version".to_owned(), 1),
@@ -166,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_downgrade_flag_of_version_0_is_a_direction() {
+    fn allow_downgrade_in_version_0_maps_to_an_upgrade_type() {
         let down = FeatureUpdateKey::default().with_allow_downgrade(true);
         assert_eq!(direction(0, &down), UPGRADE + 1);
         assert_eq!(direction(0, &FeatureUpdateKey::default()), UPGRADE);

@@ -1,5 +1,5 @@
-//! The part that AddRaftVoter and RemoveRaftVoter share (KIP-853). The active controller validates
-//! and records a request, and then carries it out even if the client has left.
+//! Code shared by AddRaftVoter and RemoveRaftVoter (KIP-853). The active controller validates and
+//! records a voter change, and then carries it out even if the client has disconnected.
 
 use tokio::time::Instant;
 

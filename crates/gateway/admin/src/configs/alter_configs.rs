@@ -62,7 +62,7 @@ pub(crate) async fn handle(
     AlterConfigsResponse::default().with_responses(rows.collect())
 }
 
-/// Returns the operations that replace a resource's current configs with the requested ones.
+/// Returns the operations that replace a resource's current configs with the requested configs.
 fn replacement(
     cx: &RequestContext,
     image: &Image,

@@ -59,7 +59,8 @@ fn parse_resource(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigRes
             Ok(ConfigResource::Topic(name.to_owned()))
         }
         resource::BROKER if name.is_empty() => Ok(ConfigResource::ClusterDefault),
-        // Java's admin client sends these to the active controller if it was given controllers.
+        // With `--bootstrap-controller`, Java's admin client sends changes of any broker's configs
+        // to the active controller.
         resource::BROKER if cx.is_on_controller() => match broker_id(name) {
             Some(id) => Ok(ConfigResource::Broker(BrokerId(id))),
             None => check_local_broker(cx, name).map(ConfigResource::Broker),
@@ -129,7 +130,7 @@ pub(super) fn check(
         | ConfigResource::BrokerFile(_)
         | ConfigResource::ControllerFile => BrokerScope::All,
         ConfigResource::Group(_) => {
-            // The brokers write on behalf of this client.
+            // Brokers write dead letters on behalf of this client, so it needs WRITE on the topic.
             if key == DEAD_LETTER_TOPIC && !value.trim().is_empty() {
                 cx.authorize(Operation::Write, Resource::topic(value.trim()))
                     .map_err(denial)?;
@@ -150,7 +151,8 @@ pub(super) fn check(
     check_not_overruled(cx, resource, key, value)
 }
 
-/// Rejects a new value that would have no effect, because that of some broker is safer (guarantee
+/// Rejects a new value that would have no effect. For durability settings the cluster enforces the
+/// safest value of any broker, which may override the new value (guarantee
 /// `described-config-is-enforced`).
 fn check_not_overruled(
     cx: &RequestContext,
@@ -160,7 +162,7 @@ fn check_not_overruled(
 ) -> Result<(), Rejection> {
     let image = cx.image();
     let stored = image.configs_of(resource).and_then(|all| all.get(key));
-    // AlterConfigs repeats the values that it keeps.
+    // Accept an unchanged value, because AlterConfigs must resend every value that it keeps.
     if stored.is_some_and(|stored| stored == value) {
         return Ok(());
     }
@@ -217,7 +219,8 @@ pub(super) fn alteration(
     let mut ops = Vec::with_capacity(requested.configs.len());
     for config in &requested.configs {
         let op = operation(&resource, config)?;
-        // A stored copy would contradict the static value after a later change of the file.
+        // Do not store a value that equals the broker's static config. The stored copy would
+        // override a later change of the config file.
         let repeats_static = matches!(&op, AlterConfigOp::Set(value)
             if matches!(resource, ConfigResource::Broker(_))
                 && !cx.is_on_controller()
@@ -233,7 +236,8 @@ fn is_tls_key(name: &str) -> bool {
     dynamic_key(name).is_some_and(|key| key.name.starts_with("ssl."))
 }
 
-/// Rejects on a controller what only the broker can check, with its files and its listeners.
+/// On a controller, rejects the broker config changes that only that broker can validate, because
+/// they depend on its files and listeners.
 fn check_remote_broker(
     cx: &RequestContext,
     ConfigAlteration { resource, ops }: &ConfigAlteration,
@@ -278,7 +282,8 @@ async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result
     let server = &cx.config().server;
     let is_tls = |(name, _): &(String, AlterConfigOp)| server.update_of(name) == Update::Tls;
     let is_local = matches!(resource, ConfigResource::Broker(_)) && !cx.is_on_controller();
-    // A setting without effect is stored too, and applies once its listener uses TLS.
+    // Authorize even a TLS setting that has no effect now: it is stored, and applies once its
+    // listener uses TLS.
     let changed = ops.iter().filter(|(name, _)| is_tls_key(name));
     if !is_local || changed.clone().next().is_none() {
         return Ok(());
@@ -312,8 +317,8 @@ async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result
     }
 }
 
-/// Rejects duplicates, sends the valid changes to the controller and returns one result per resource.
-/// `plan` returns a resource's alteration, or `None` if it applied the change locally.
+/// Rejects duplicates, sends the valid changes to the controller and returns one result per
+/// resource. `plan` returns a resource's alteration, or `None` if it applied the change locally.
 pub(super) async fn alter(
     cx: &RequestContext,
     resources: &[AlterConfigsResource],

@@ -118,7 +118,8 @@ fn list_base_of(
         | ConfigResource::BrokerFile(_)
         | ConfigResource::ControllerFile => {
             let key = broker_key(name).filter(|key| key.kind == Kind::List)?;
-            // The built-in `log.cleanup.policy` would add `delete` to the files' `compact`.
+            // Start from the enforced value. Starting from the built-in default would, for example,
+            // add `delete` to a `log.cleanup.policy` that the config files set to `compact`.
             let enforced = ClusterConfigs::new(image, &cx.config().server).safety_default(name);
             Some(enforced.unwrap_or_else(|| key.default_text().unwrap_or_default().to_owned()))
         }

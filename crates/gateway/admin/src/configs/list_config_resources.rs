@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_listed_by_name_and_groups_where_they_have_configs() {
+    fn all_topics_are_listed_but_only_groups_that_have_configs() {
         let mut image = Image::default();
         for (number, name) in [(1, "b"), (2, "a")] {
             image.apply(&Record::Topic {

@@ -1,7 +1,7 @@
 //! Checks the configs of tiered storage when a topic is created or altered.
 //!
-//! A stale image can let a change through. That loses no records, because a broker deletes those in
-//! the bucket only if `remote.log.delete.on.disable` is set.
+//! A stale metadata image can let an invalid change pass. That loses no records, because a broker
+//! deletes records from the bucket only if `remote.log.delete.on.disable` is set.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub(super) fn check_alteration(
         match op {
             AlterConfigOp::Set(value) => after.insert(name.clone(), value.clone()),
             AlterConfigOp::Delete => after.remove(name),
-            // No rule is about a list.
+            // APPEND and SUBTRACT apply to lists, and no tiering check depends on a list config.
             AlterConfigOp::Append { .. } | AlterConfigOp::Subtract { .. } => None,
         };
     }

@@ -1,6 +1,7 @@
 //! ConsumerGroupDescribe and ShareGroupDescribe: return a group's epochs, members and assignments.
 //!
-//! The two responses are distinct types with nearly the same fields, so a macro writes the handlers.
+//! The two responses are distinct types with nearly the same fields, so a macro writes the
+//! handlers.
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{Assignor, GroupType, Membership, Units};
@@ -9,7 +10,8 @@ use ottla_wire::messages;
 
 use super::membership;
 
-/// Defines `handle` and `assignment` in a module that has the message types and a `member` function.
+/// Defines `handle` and `assignment` in a module that has the message types and a `member`
+/// function.
 macro_rules! handler {
     ($group_type:expr, $request:ident, $response:ident) => {
         pub(crate) async fn handle(

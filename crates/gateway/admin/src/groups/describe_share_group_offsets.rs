@@ -30,7 +30,7 @@ pub(crate) async fn handle(
     let mut groups = Vec::new();
     let mut seen = BTreeSet::new();
     for group in request.groups {
-        // Repeating a large group must not multiply the response.
+        // Skip duplicate group ids, so that a small request cannot produce a huge response.
         if !seen.insert(group.group_id.clone()) {
             continue;
         }

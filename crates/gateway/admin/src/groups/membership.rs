@@ -1,4 +1,4 @@
-//! What the describe APIs of consumer, share and streams groups have in common.
+//! Code shared by the describe APIs of consumer, share and streams groups.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,8 @@ async fn describe_one(
         .map_err(|error| Rejection::new(error_code::group(&error), error))
 }
 
-/// Converts an assignment to one row per existing topic. Fails if the client may not describe one.
+/// Converts an assignment to one row per existing topic. Fails if the client may not describe one
+/// of the topics.
 pub(super) fn topic_rows<T>(
     cx: &RequestContext,
     units: &Units,

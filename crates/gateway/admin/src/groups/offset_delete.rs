@@ -58,7 +58,7 @@ pub(crate) async fn handle(
             ((topic, partition), code)
         })
         .collect();
-    // The request has taken effect if any offset was deleted.
+    // Audit the request as successful if at least one offset was deleted.
     audit.finish(
         codes
             .values()

@@ -74,7 +74,7 @@ fn with_description(
     let Some(description) = group.description() else {
         return row.with_topology_description_status(NOT_STORED);
     };
-    // Unlike the topology, it also names the output topics.
+    // Authorize the description's topics too: unlike the topology, it also names the output topics.
     let mut topics = description
         .nodes()
         .flat_map(|node| node.source_topics.iter().chain(&node.sink_topic));

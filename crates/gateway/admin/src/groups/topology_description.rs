@@ -1,4 +1,5 @@
-//! StreamsGroupTopologyDescriptionUpdate, and the description's form in StreamsGroupDescribe (KIP-1331).
+//! StreamsGroupTopologyDescriptionUpdate stores a topology description (KIP-1331). This module also
+//! converts a stored description for StreamsGroupDescribe.
 
 use std::sync::Arc;
 
@@ -79,7 +80,7 @@ async fn update(cx: &RequestContext, request: &Request) -> Result<(), Rejection>
     reject(ErrorCode::InvalidRequest, problem)
 }
 
-/// Keeps only the fields that the node's type has.
+/// Converts a topology node from the request, keeping only the fields that apply to its type.
 fn node(sent: &sent::TopologyDescriptionNode) -> Node {
     let names = |names: &[StrBytes]| names.iter().map(ToString::to_string).collect();
     let mut node = Node {

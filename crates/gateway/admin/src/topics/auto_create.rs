@@ -19,8 +19,8 @@ use ottla_wire::ErrorCode;
 
 use crate::{audit::audit, state::Admin};
 
-/// Returns the work that creates a topic, unless its creation is already in progress or the client
-/// has exhausted its mutation quota. It will ask again.
+/// Returns a future that creates a topic. Returns `None` if the creation is already in progress or
+/// the client has exhausted its mutation quota. The client then retries its Metadata request.
 pub(crate) fn start(cx: &RequestContext, name: &str) -> Option<BoxFuture<'static, ()>> {
     let kind = QuotaKind::ControllerMutation;
     if cx
@@ -94,8 +94,8 @@ async fn create(cx: &RequestContext, name: &str) {
     }
 }
 
-/// Returns a new topic's default partition count and replication factor. The controller chooses the
-/// factor if it is `None`, as it is for an internal topic.
+/// Returns a new topic's default partition count and replication factor. A factor of `None`, as for
+/// every internal topic, leaves the choice to the controller.
 pub(crate) fn default_size(cx: &RequestContext, name: &str) -> (i32, Option<i16>) {
     let server = &cx.config().server;
     match (name, cx.image().internal_topics.contains_key(name)) {
@@ -108,7 +108,7 @@ pub(crate) fn default_size(cx: &RequestContext, name: &str) -> (i32, Option<i16>
     }
 }
 
-/// Returns the tenant that is charged for a new topic. Internal topics belong to none.
+/// Returns the tenant that is charged for a new topic, or an empty string for an internal topic.
 pub(super) fn topic_owner(cx: &RequestContext, name: &str) -> String {
     if cx.image().internal_topics.contains_key(name) {
         String::new()

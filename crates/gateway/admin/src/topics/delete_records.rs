@@ -116,7 +116,8 @@ async fn delete(
         deadline.max(cx.default_deadline())
     };
     let deletion = cx.broker().delete_records(id, before, deadline);
-    // The start of an uploaded log is in the metadata.
+    // The log start offset of a log with segments in the bucket is stored in the cluster metadata,
+    // so deleting from it counts as a controller call.
     let deleted = match cx.broker().led_log(id).and_then(|log| log.remote) {
         Some(_) => cx
             .call_controller(deadline, deletion.map(Ok))

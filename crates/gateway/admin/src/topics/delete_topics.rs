@@ -81,8 +81,8 @@ pub(crate) async fn handle(
     DeleteTopicsResponse::default().with_responses(rows.collect())
 }
 
-/// Returns how long a topic can be undeleted (guarantee `complete-undelete`). The defaults apply to
-/// one that is too new for this broker's metadata.
+/// Returns how long a deleted topic stays soft-deleted, so that it can be undeleted (guarantee
+/// `complete-undelete`). A topic that is not yet in this broker's metadata gets the default.
 fn delay(cx: &RequestContext, topic: &TopicRef) -> Option<DeleteDelay> {
     let image = cx.image();
     delete_delay(cx, find(&image, topic).map_or("", |topic| &topic.name))
@@ -135,7 +135,8 @@ fn check(
         (None, None) => return reject(ErrorCode::InvalidRequest, "neither name nor id is given"),
     };
     authorize(cx, &image, &topic_ref)?;
-    // Copying it again leaves all topics of the mirror without a cut for a while.
+    // Deleting a mirrored topic needs more rights. The mirror copies the topic again, and meanwhile
+    // none of its topics has a consistent cut for a forced promotion.
     if id.is_some_and(|id| image.mirrored.contains_key(&id)) {
         cx.authorize_delegation().map_err(denial)?;
     }

@@ -68,7 +68,7 @@ async fn begin(
     if target == topic_names::METADATA_TOPIC || image.internal_topics.contains_key(&target) {
         return reject(ErrorCode::InvalidRequest, "the topic name is reserved");
     }
-    // Decoding a point takes too long for a network thread.
+    // Restore on another runtime: decoding a restore point takes too long for a network thread.
     let restoring = async move { remote.restore_topic(&source, &target, time).await };
     let Ok(result) = ottla_bucket::runtime().spawn(restoring).await else {
         return reject(ErrorCode::UnknownServerError, "the restore was interrupted");

@@ -1,4 +1,5 @@
-//! ListStrays, PurgeStrays and ImportStrays: logs that the cluster metadata does not know (ADR 9).
+//! ListStrays, PurgeStrays and ImportStrays: manage stray partitions, which are logs on disk that
+//! the cluster metadata does not know (ADR 9).
 //!
 //! A change needs ALTER on the cluster, because a stray partition may hold the data of any topic.
 
@@ -115,7 +116,9 @@ pub(crate) async fn import(
     Ok(ImportStraysResponse::default())
 }
 
-/// Fails if the import would leave out the records that a stray has in the bucket, under its topic id.
+/// Fails if a stray partition was tiered and would be imported under another topic id. The import
+/// would lack the records that are only in the bucket, where they are stored under the old id.
+/// Setting `remote.log.delete.on.disable` on the new topic accepts that loss.
 async fn check_history(
     cx: &RequestContext,
     request: &ImportStraysRequest,

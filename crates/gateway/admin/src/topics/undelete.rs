@@ -49,8 +49,8 @@ pub(crate) async fn list(
         .with_topics(topics.filter(is_visible).map(row).collect()))
 }
 
-/// Looks up a deletion. Requires the route's permission on its topic, or on the cluster with
-/// DESCRIBE on the topic.
+/// Looks up and authorizes a soft-deleted topic. The client needs the API's per-item permission on
+/// the topic, or that permission on the cluster plus DESCRIBE on the topic.
 async fn authorize(
     cx: &RequestContext,
     topic_id: Uuid,
@@ -72,7 +72,8 @@ async fn authorize(
     if !(cx.allows_item(Resource::CLUSTER) && cx.allows(Operation::Describe, resource)) {
         cx.authorize_item(resource).map_err(denial)?;
     }
-    // The copy's ACLs may have gone with its mirror, which leaves it to the fallback.
+    // The ACLs of a mirrored topic may have been deleted with its mirror. Then
+    // `allow.everyone.if.no.acl.found` would let anyone in, so require an explicit grant.
     let authorizer = cx.config().server.authorizer.as_ref();
     if topic.owner.starts_with(OWNER_PREFIX)
         && authorizer.is_some_and(|authorizer| authorizer.allow_if_no_acl)

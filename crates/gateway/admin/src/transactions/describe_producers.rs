@@ -16,9 +16,8 @@ use ottla_wire::{
     },
 };
 
-/// Describes the partitions sequentially, to limit the load on the shard threads. Each is listed
-/// once, so the broker's limit on producer state bounds the response (guarantee
-/// `bounded-resources`).
+/// Describes the partitions sequentially, to limit the load on the shard threads. A duplicate
+/// partition is rejected, so the broker's limit on producer state also bounds the response.
 pub(crate) async fn handle(
     cx: &RequestContext,
     request: DescribeProducersRequest,

@@ -62,7 +62,7 @@ async fn list(
     matching(cx, pattern.to_string(), rows, |row| &row.transactional_id).await
 }
 
-/// What the filters and the response need of a transactional id.
+/// The fields of a transactional id's state that the filters and the response need.
 struct Summary {
     producer_id: i64,
     state: TxnState,

@@ -1,8 +1,8 @@
 //! WriteTxnMarkers: lets an operator abort a hanging transaction on a partition (KIP-664).
 //!
-//! Coordinators send their markers over gRPC. A commit marker is rejected here, because only a
-//! coordinator may decide to commit (guarantee `atomic-transactions`). So is a marker of
-//! transaction version 2 (KIP-1228), which only Kafka's coordinators send.
+//! Ottla's coordinators send their markers over gRPC. A commit marker is rejected here, because
+//! only a coordinator may decide to commit (guarantee `atomic-transactions`). A marker of
+//! transaction version 2 (KIP-1228) is rejected too, because only Kafka's coordinators send it.
 
 use ottla_access::{Operation, Resource};
 use ottla_broker::{Acks, AppendCondition, ProduceEntry};

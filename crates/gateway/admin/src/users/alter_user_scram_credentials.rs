@@ -107,7 +107,8 @@ fn check(name: &str, mechanism: i8) -> Result<ScramMechanism, Rejection> {
     )
 }
 
-/// Deleting the nodes' credential would end the quorum, which is needed to create it again.
+/// Validates the deletion of a credential. The credential with which this node logs in to other
+/// nodes cannot be deleted: the quorum would fail, and it is needed to create the credential again.
 fn deletion(cx: &RequestContext, name: &str, mechanism: i8) -> Result<ScramChange, Rejection> {
     let mechanism = check(name, mechanism)?;
     if Admin::of(cx)

@@ -87,7 +87,7 @@ fn validate(filter: &[ComponentData]) -> Result<(), Rejection> {
 /// Returns whether one part of an entity satisfies a filter component.
 fn matches(wanted: &ComponentData, kind: &str, name: Option<&str>) -> bool {
     let exact = wanted._match.as_deref();
-    // An IPv6 address has several spellings.
+    // Compare IP addresses in parsed form, because an IPv6 address has several spellings.
     let address = |name: Option<&str>| name.map(str::parse::<IpAddr>);
     wanted.entity_type.as_str() == kind
         && (wanted.match_type == ANY
