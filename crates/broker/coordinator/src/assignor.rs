@@ -1,7 +1,7 @@
 //! The server-side assignors of consumer groups and share groups.
 //!
-//! Topics with the same subscribers form a pool, so a group whose members all have the same
-//! subscription is assigned in O(partitions × log members).
+//! Topics with the same subscribers form a *pool*, whose partitions are balanced together. So a
+//! group whose members all have the same subscription is assigned in O(partitions × log members).
 
 mod balance;
 
@@ -11,10 +11,11 @@ use crate::{Assignor, GroupType, Member, Membership, Role, Topics, Unit, Units};
 
 use self::balance::balance;
 
-/// Bounds the work for groups with many different subscriptions. A few rounds normally suffice.
+/// Maximum number of balancing passes over the pools. It bounds the work for groups with many
+/// different subscriptions. A few passes normally suffice.
 const BALANCE_ROUNDS_MAX: usize = 32;
 
-/// Partitions that the same members subscribe to.
+/// The partitions of all topics that have the same set of subscribers.
 struct Pool {
     /// Indexes of the members, ascending.
     members: Vec<usize>,
@@ -38,7 +39,7 @@ impl Membership {
     }
 }
 
-/// Computes the target of each member of a consumer or share group.
+/// Computes the target assignment of each member of a consumer or share group.
 pub(crate) fn assign(group: &Membership, default: Assignor, topics: &dyn Topics) -> Vec<Units> {
     let members = Vec::from_iter(group.members().values());
     let mut targets = vec![Units::new(); members.len()];
@@ -56,7 +57,7 @@ pub(crate) fn assign(group: &Membership, default: Assignor, topics: &dyn Topics)
     targets
 }
 
-/// Returns the pools, those with the fewest subscribers first.
+/// Groups the subscribed partitions into pools, sorted by ascending number of subscribers.
 fn pools(members: &[&Member], role: Role, topics: &dyn Topics) -> Vec<Pool> {
     let mut by_subscription: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, Member { profile, .. }) in members.iter().enumerate() {
@@ -106,7 +107,8 @@ fn uniform(members: &[&Member], pools: &[Pool], targets: &mut [Units]) {
                 pool.positions(members[*index])
                     .filter_map(|at| free[at].take()),
             );
-            // A member gives up its last partitions first, so this spreads every topic.
+            // Sort by partition number first. A member gives up the partitions at the end of its
+            // list, so it then loses some of each topic instead of one whole topic.
             kept.sort_unstable_by_key(|unit| (unit.partition, unit.source));
             loads[*index] += kept.len();
             kept
@@ -132,7 +134,8 @@ fn uniform(members: &[&Member], pools: &[Pool], targets: &mut [Units]) {
 /// Splits each topic into consecutive ranges, so that co-partitioned topics stay together.
 fn range(members: &[&Member], pools: Vec<Pool>, targets: &mut [Units]) {
     for mut pool in pools {
-        // Static members come first, by instance id: they keep their ranges under new member ids.
+        // Order static members first and by instance id, so that they keep their ranges when they
+        // restart with new member ids.
         pool.members.sort_by_key(|index| {
             let instance = &members[*index].profile.instance_id;
             (Reverse(instance.is_some()), instance)
@@ -148,7 +151,8 @@ fn range(members: &[&Member], pools: Vec<Pool>, targets: &mut [Units]) {
     }
 }
 
-/// Gives each partition a member and each member a partition, with as little sharing as possible.
+/// Assigns a share group's pool: each partition gets at least one member and each member at least
+/// one partition, with as few members per partition as possible.
 fn share(members: &[&Member], pool: Pool, targets: &mut [Units]) {
     if pool.members.len() <= pool.units.len() {
         return uniform(members, &[pool], targets);

@@ -6,7 +6,7 @@
 //!   same generation with different members.
 //! * Members receive only assignments computed by the current generation's leader (guarantee
 //!   `one-owner-per-partition`).
-//! * `Empty` and `Dead` groups have no members; a `Stable` group has no parked requests.
+//! * `Empty` and `Dead` groups have no members; a `Stable` group has no waiting requests.
 
 mod commit;
 mod describe;
@@ -41,7 +41,8 @@ pub(crate) struct Step<'a> {
     pub(crate) rules: &'a GroupRules,
     pub(crate) out: &'a mut Outbox,
     pub(crate) group_id: &'a str,
-    /// Whether the log may still hold the header of a managed group with this id.
+    /// Whether the log may still hold the header record of a consumer, share or streams group with
+    /// this id. On load, that header would override the classic group's record.
     pub(crate) has_stale_header: bool,
 }
 
@@ -173,7 +174,7 @@ impl ClassicGroup {
         self.members.insert(member.member_id.clone(), member);
     }
 
-    /// Removes a member and fails its parked requests with `UnknownMemberId`.
+    /// Removes a member and fails its waiting requests with `UnknownMemberId`.
     fn remove_member(&mut self, member_id: &str, out: &mut Outbox) {
         let Some(mut member) = self.members.remove(member_id) else {
             return;
@@ -184,8 +185,10 @@ impl ClassicGroup {
         }
         self.pending_sync.remove(member_id);
         if self.members.is_empty() {
-            // Free the last nodes, because an empty group may stay for days.
-            (self.members, self.static_members) = Default::default();
+            // Replace the emptied maps to free their memory, because an empty group may stay for
+            // days.
+            self.members = BTreeMap::new();
+            self.static_members = BTreeMap::new();
         }
         if self.leader.as_deref() == Some(member_id) {
             let first = self.members.values().min_by_key(|member| member.join_order);
@@ -262,7 +265,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Returns the group's record, which takes effect only with the tombstone of a stale header.
+    /// Returns the group's metadata record. With `has_stale_header`, it is followed by a tombstone
+    /// for the header of the group's former type, which would otherwise override it.
     pub(crate) fn records(
         &self,
         group_id: &str,
@@ -298,14 +302,14 @@ impl ClassicGroup {
             .collect()
     }
 
-    /// Fails all parked requests because this broker no longer coordinates the group.
+    /// Fails all waiting requests because this broker no longer coordinates the group.
     pub(crate) fn abandon(&mut self, error: &GroupError, out: &mut Outbox) {
         for member in self.members.values_mut() {
             member.fail(error, out);
         }
     }
 
-    /// Returns the reply tokens of all parked JoinGroup and SyncGroup requests.
+    /// Returns the reply tokens of all waiting JoinGroup and SyncGroup requests.
     #[cfg(test)]
     pub(crate) fn waiting(&self) -> Vec<crate::ReplyToken> {
         let tokens = |member: &Member| [member.awaiting_join, member.awaiting_sync];

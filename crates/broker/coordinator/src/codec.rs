@@ -82,7 +82,8 @@ pub(crate) fn read_tags(
     Ok(())
 }
 
-/// `len` must come from the reader, which has checked it against the input.
+/// Takes the next `len` bytes. `len` must have been read by this reader, which checks lengths
+/// against the remaining input.
 fn take<'a>(reader: &mut Reader<'a>, len: usize) -> &'a [u8] {
     let (value, rest) = reader.buf.split_at(len);
     reader.buf = rest;

@@ -21,18 +21,19 @@ use crate::{
     share::{ShareRecord, ShareState},
 };
 
-/// What the committed records of `__consumer_offsets` say about one group.
+/// The state of one group according to the committed records of `__consumer_offsets`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommittedGroup {
     /// The latest group metadata record and the time at which this process applied it.
     pub metadata: Option<(MonotonicMs, GroupMetadataValue)>,
-    /// The encoded records of a consumer, share or streams group, which override `metadata`.
+    /// The encoded records of a consumer, share or streams group. If they include a header,
+    /// `metadata` is ignored.
     pub membership: BTreeMap<MembershipKey, Bytes>,
     pub shares: BTreeMap<PartitionId, ShareState>,
     pub offsets: BTreeMap<String, BTreeMap<PartitionIndex, CommittedOffset>>,
-    /// Who is charged for the group; `None` for a group that an older version wrote.
+    /// The tenant that is charged for the group; `None` for a group written by an older version.
     pub owner: Option<GroupOwner>,
-    /// The memory of all records but those of members.
+    /// The estimated memory of the group's records, except the members' records.
     pub(crate) cost: Cost,
     /// The memory of the members' records.
     pub(crate) member_bytes: usize,
@@ -63,7 +64,8 @@ impl CommittedGroup {
     }
 }
 
-/// The groups of one offsets partition as of its high watermark, and the offsets of open transactions.
+/// The groups of one offsets partition as of its high watermark, and the offsets of open
+/// transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommittedState {
     groups: BTreeMap<String, CommittedGroup>,
@@ -222,7 +224,7 @@ impl CommittedState {
     }
 }
 
-/// Applies a value or a tombstone. An emptied map frees its last node.
+/// Applies a value or a tombstone to a map. Clearing an emptied map frees its last B-tree node.
 fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
     match value {
         Some(value) => drop(map.insert(key, value)),

@@ -42,7 +42,8 @@ pub struct ConsumerRules {
     pub size_max: usize,
     /// Whether `group.consumer.migration.policy` lets a classic group with members be converted.
     pub upgrade: bool,
-    /// Whether it lets a consumer group with members become a classic group.
+    /// Whether `group.consumer.migration.policy` lets a consumer group with members become a
+    /// classic group.
     pub downgrade: bool,
 }
 
@@ -91,7 +92,7 @@ impl Default for GroupRules {
 /// does not apply yet, because the client cannot send heartbeats while it waits.
 pub(crate) const NEW_MEMBER_JOIN_TIMEOUT_MS: u64 = 5 * 60_000;
 
-/// Maximum number of pending member ids of one group, which bounds the time for scanning them.
+/// Maximum number of pending member ids (KIP-394) of one group, which bounds the time to scan them.
 pub(crate) const PENDING_IDS_MAX: usize = 1_000;
 
 /// Upper bound on how long a pending member id (KIP-394) stays valid, regardless of the session

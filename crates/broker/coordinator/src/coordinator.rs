@@ -1,9 +1,9 @@
 //! The state machine for all groups of one offsets partition.
 //!
-//! On a follower it holds only the committed state. On the leader it also holds live groups, which
-//! start from the committed state and run ahead of it. A response that depends on a record waits
-//! until that record is committed. Losing the leadership discards the live groups (guarantee
-//! `committed-offsets-survive`).
+//! On a follower it holds only the committed state. On the leader it also holds *live* groups,
+//! which start from the committed state and include changes that are not committed yet. A response
+//! that depends on a record waits until that record is committed. Losing the leadership discards
+//! the live groups (guarantee `committed-offsets-survive`).
 
 mod accounts;
 mod admin;
@@ -32,8 +32,8 @@ use self::{accounts::Accounts, in_doubt::InDoubtCommits};
 /// Maximum length of a group id that fits in a record key.
 const GROUP_ID_BYTES_MAX: usize = 32_767;
 
-/// The state machine for all groups of one partition of `__consumer_offsets`. It does no I/O: the caller
-/// writes the records and sends the replies that it emits.
+/// The state machine for all groups of one partition of `__consumer_offsets`. It does no I/O: the
+/// caller writes the records and sends the replies that it emits.
 #[derive(Debug)]
 pub struct Coordinator {
     rules: GroupRules,
@@ -89,8 +89,8 @@ impl Coordinator {
         self.recharge(&group_id);
     }
 
-    /// Recreates the group of an offset commit or an owner's record that was replicated after the
-    /// group had been dropped.
+    /// Recreates a live group if an offset or owner record for it is committed after the group was
+    /// dropped from memory.
     fn recreate_group(&mut self, now: Now, record: &OffsetsRecord) {
         if self.active
             && let OffsetsRecord::Offset {
@@ -312,7 +312,8 @@ impl Coordinator {
         self.schedule(group_id);
     }
 
-    /// Writes the group's changed members and owner, and updates its charge and its timer.
+    /// Finishes any change of a group: writes its changed members and owner, and updates its memory
+    /// charge and its timer.
     fn schedule(&mut self, group_id: &str) {
         if let Some(group) = self.groups.get_mut(group_id) {
             let stored = self.committed.group(group_id);

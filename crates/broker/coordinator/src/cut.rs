@@ -1,8 +1,10 @@
-//! The rules of a consistent cut, for restore points and mirrors alike (guarantees
+//! The rules for advancing a *consistent cut*: one end offset per partition, chosen so that every
+//! transaction is whole or absent. Restore points and mirrors both use them (ADR 60, guarantees
 //! `consistent-restore`, `consistent-mirror`).
 //!
-//! A *reading* is a set of end offsets that were read in the order of [`Step`]. If some partitions lack
-//! records of a reading, [`Ties`] tells which others can move there from an earlier consistent cut.
+//! A *reading* is a set of end offsets that were read from the original cluster in the order of
+//! [`Step`]. If the copies of some partitions lack records of a reading, [`Ties`] decides which
+//! other partitions can still advance to the reading from an earlier consistent cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +13,12 @@ use ottla_types::PartitionIndex;
 
 use crate::{Inputs, StateTopic};
 
-/// About 50 MiB. Beyond that, no partition with transactions moves on its own.
+/// Maximum number of tracked dependencies, which take about 50 MiB. Beyond that, all transactions
+/// count as unknown, and no partition advances past a transaction.
 const DEPENDENCIES_MAX: usize = 500_000;
 
-/// When the end of a topic is read. A record depends only on those of its own step and of later ones.
+/// The order in which the end offsets of topics are read for a consistent cut. A record depends
+/// only on records of its own step and of later steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     Transactions,
@@ -31,29 +35,31 @@ impl Step {
         Step::Schemas,
     ];
 
-    /// Returns the step of a topic. An internal topic without a coordinator is that of the schema registry.
+    /// Returns the step of a topic. An internal topic that no coordinator uses is the schema
+    /// registry's topic.
     pub fn of(topic: &str, is_internal: bool) -> Step {
         match StateTopic::named(topic) {
             Some(StateTopic::Transactions) => Step::Transactions,
             Some(StateTopic::Offsets | StateTopic::Shares) => Step::Offsets,
-            // That is also the usual name for a registry outside the cluster.
+            // `_schemas` is also the usual topic of a schema registry outside the cluster.
             None if is_internal || topic == "_schemas" => Step::Schemas,
             None => Step::Records,
         }
     }
 }
 
-/// Whether a partition has the records of a reading.
+/// Whether the copy of a partition has all records up to the end offset that was read from the
+/// original.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     Reached,
-    /// It will catch up by itself.
+    /// The partition lacks records, but will catch up by itself.
     Behind,
-    /// It needs an operator, who has been told.
+    /// The partition cannot catch up without an operator, and the problem has been reported.
     Stuck,
 }
 
-/// What decides whether a partition can move.
+/// The facts that decide whether a partition's offset in the consistent cut can advance.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
     pub step: Step,
@@ -61,29 +67,33 @@ pub struct Candidate {
     pub reach: Reach,
 }
 
-/// How far the cut of a partition moves.
+/// How far a partition's offset in the consistent cut advances towards the end offset that was read
+/// from the original.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Advance {
     Stay,
-    /// As far towards the reading as it has records that are in no transaction.
+    /// Up to the first transactional record, or the end of the copied records if that comes first.
     ToFirstTransaction,
-    /// As far towards the reading as it has records.
+    /// Up to the end of the copied records.
     Partway,
     ToReading,
 }
 
-/// Which partitions depend on which, since a consistent cut. `P` names a partition.
+/// The dependencies between partitions that transactions and committed offsets have created since
+/// the last consistent cut. `P` identifies a partition.
 #[derive(Debug)]
 pub struct Ties<P> {
-    /// For each partition, those that cannot move without it.
+    /// For each partition, the partitions that cannot advance unless it does.
     dependents: BTreeMap<P, BTreeSet<P>>,
     dependency_count: usize,
     in_transactions: BTreeSet<P>,
-    /// The partitions with positions that were committed outside transactions.
+    /// The partitions that store offsets committed outside transactions. They depend on all other
+    /// partitions.
     need_all: BTreeSet<P>,
 }
 
-/// Whether [`Ties`] has all transactions up to a reading, or only those that were open at the cut.
+/// Whether [`Ties`] knows all transactions up to the new end offsets, or only those that were open
+/// at the last consistent cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transactions {
     Known,
@@ -102,7 +112,8 @@ impl<P> Default for Ties<P> {
 }
 
 impl<P: Clone + Ord> Ties<P> {
-    /// Adds a transaction that was open at the cut or began later. `log` is the partition that stores its state.
+    /// Adds a transaction that was open at the last consistent cut or began later. `log` is the
+    /// partition of `__transaction_state` that stores its state.
     pub fn add_transaction(&mut self, log: &P, partitions: impl IntoIterator<Item = P>) {
         for partition in partitions
             .into_iter()
@@ -114,10 +125,13 @@ impl<P: Clone + Ord> Ties<P> {
         }
     }
 
-    /// Adds the positions of groups that a batch beyond the cut of `log` stores. `find` names a partition.
+    /// Adds the dependencies of the committed offsets in one batch of the offsets partition `log`,
+    /// beyond the last consistent cut. `find` identifies a partition by topic and index.
     ///
-    /// A transaction's position must not be ahead of its input, which could be written and processed again.
-    /// Any other must not be ahead of its output either, or that is lost, and nothing shows where it goes.
+    /// An offset committed in a transaction depends on its input partition: if it were ahead of the
+    /// input, those records could be written and processed again. Any other offset must not be
+    /// ahead of the application's output either, or that output is lost. Nothing shows where the
+    /// output goes, so such an offset depends on all partitions.
     pub fn add_positions(
         &mut self,
         log: &P,
@@ -142,10 +156,12 @@ impl<P: Clone + Ord> Ties<P> {
         }
     }
 
-    /// Decides for each of `partitions`. A transaction's other partitions are ignored.
+    /// Decides how far each of `partitions` advances. A transaction's partitions that are not in
+    /// `partitions` are ignored.
     ///
-    /// Applications without transactions also keep positions in compacted topics, so these wait for every
-    /// partition that is merely behind. They do not wait for one that is stuck: most hold other data.
+    /// Applications without transactions also keep their positions in compacted topics, so those
+    /// topics wait for every partition that is catching up. They do not wait for a partition that
+    /// needs an operator, because most compacted topics hold other data.
     pub fn plan<'a>(
         &self,
         partitions: &'a BTreeMap<P, Candidate>,
@@ -213,7 +229,8 @@ impl<P: Clone + Ord> Ties<P> {
 mod tests {
     use super::*;
 
-    /// Returns the partitions that do not move to the reading, each with how far it does.
+    /// Returns the partitions that do not advance to the new end offsets, and how far each
+    /// advances.
     fn short_of_reading(lacking: &str, reach: Reach, transactions: Transactions) -> String {
         let mut ties = Ties::default();
         ties.add_transaction(&"log1", ["debits", "credits", "unselected"]);
@@ -262,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_beyond_the_limit_of_dependencies_is_not_split() {
+    fn a_transaction_is_not_split_when_the_dependency_limit_is_exceeded() {
         let mut ties = Ties {
             dependency_count: DEPENDENCIES_MAX,
             ..Ties::default()
@@ -285,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_holds_up_only_what_depends_on_it() {
+    fn a_lagging_partition_holds_back_only_the_partitions_that_depend_on_it() {
         for (lacking, reach, expected) in [
             ("table", Reach::Stuck, "groups table"),
             ("debits", Reach::Stuck, "credits debits groups log1"),

@@ -17,8 +17,8 @@ pub struct Now {
 }
 
 impl Now {
-    /// Returns `wall` for a timestamp from which state expires, or zero if no other node has ever
-    /// confirmed this one's clock (guarantee `no-early-expiry`).
+    /// Returns the wall-clock time for a timestamp from which state expires. Returns zero (unknown)
+    /// if no other node has ever confirmed this node's clock.
     pub(crate) fn confirmed_wall(self) -> WallClockMs {
         let is_confirmed = self.wall.0.saturating_sub_unsigned(self.uncertainty_ms) > 0;
         WallClockMs(if is_confirmed { self.wall.0 } else { 0 })
@@ -49,7 +49,8 @@ pub enum Effect<Record, Reply, Outbound = Infallible> {
 /// A write that fails with `NotAvailable` or `NotCoordinator` may still be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CoordinatorError {
-    /// The partition has no leader, the runtime is overloaded, or a write was not replicated in time.
+    /// The partition has no leader, the runtime is overloaded, or a write was not replicated in
+    /// time.
     #[error("the coordinator is not available")]
     NotAvailable,
     /// This broker leads the partition but has not finished replaying its log.

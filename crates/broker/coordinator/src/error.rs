@@ -44,16 +44,18 @@ pub enum GroupError {
     /// The group has reached `group.max.size`, or its metadata record has no space for the member.
     #[error("the group is full")]
     GroupMaxSizeReached,
-    /// The group's owner has used its share of the coordinator's memory. Nothing was added.
+    /// The tenant that owns the group has used its share of the coordinator's memory. Nothing was
+    /// added.
     #[error(transparent)]
     OverLimit(#[from] Exhausted),
     /// The client must rejoin with the assigned member id (KIP-394).
     #[error("join again as member {member_id:?}")]
     MemberIdRequired { member_id: String },
-    /// A heartbeat has an epoch other than the member's. The member must drop its units and rejoin.
+    /// A heartbeat has the wrong member epoch. The member must give up its partitions or tasks and
+    /// rejoin.
     #[error("the member epoch is fenced")]
     FencedMemberEpoch,
-    /// An offset request has an epoch other than the member's. The member retries with its new epoch.
+    /// An offset commit or fetch has the wrong member epoch. The member retries with its new epoch.
     #[error("the member epoch is stale")]
     StaleMemberEpoch,
     /// The member that has this `group.instance.id` has not left.

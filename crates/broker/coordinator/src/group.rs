@@ -1,4 +1,5 @@
-//! A group on the active coordinator: what belongs to its id, and the state of its current kind.
+//! A group on the active coordinator: the state that belongs to the group id, such as offsets in
+//! flight, and the state of its current type (classic or broker-assigned).
 
 mod migration;
 mod pending_offsets;
@@ -25,7 +26,8 @@ pub(crate) struct Group {
     kind: Kind,
     /// The in-flight offset commit records of each partition.
     pending_offsets: BTreeMap<(String, PartitionIndex), PendingCommits>,
-    /// These outlast a change of kind, after which they are tombstones.
+    /// The uncommitted membership records. They outlast a change of the group's type, after which
+    /// they are written as tombstones.
     writes: Writes,
     /// When a client that is not a member last committed offsets.
     pub(crate) outside_commit_at: Option<MonotonicMs>,
@@ -49,8 +51,8 @@ pub(crate) struct ManagedGroup {
     pub(crate) departed_at: MonotonicMs,
     /// Whether the group's tombstones are being written.
     is_dead: bool,
-    /// The last generation under this id, where a later classic group continues (guarantee
-    /// `one-owner-per-partition`).
+    /// The last classic generation of this group id. If the group becomes classic again, it
+    /// continues from here, so that no generation id is reused.
     classic_generation: GenerationId,
 }
 
@@ -150,7 +152,8 @@ impl Group {
         }
     }
 
-    /// Returns whether the first member to join decides the group's type.
+    /// Returns whether the next member to join decides the group's type: the group has no members
+    /// and is not a share group.
     pub(crate) fn is_vacant(&self) -> bool {
         self.member_count() == 0 && self.group_type() != GroupType::Share
     }
@@ -195,7 +198,7 @@ impl Group {
         }
     }
 
-    /// Fails all parked requests because this broker no longer coordinates the group.
+    /// Fails all waiting requests because this broker no longer coordinates the group.
     pub(crate) fn abandon(&mut self, error: &GroupError, out: &mut Outbox) {
         self.writes.abandon(error, out);
         if let Kind::Classic(group) = &mut self.kind {

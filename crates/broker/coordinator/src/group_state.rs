@@ -1,4 +1,4 @@
-//! The states of the two state machines that run groups, and how the APIs report them.
+//! The states of classic groups and of broker-assigned groups, and their names in the APIs.
 
 use ottla_types::GroupState;
 
@@ -38,7 +38,7 @@ impl ClassicState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MembershipState {
     Empty,
-    /// A streams group's topology cannot be laid out on the existing topics.
+    /// A streams group's topics are missing or have the wrong partition counts.
     NotReady,
     /// The target assignment is older than the group's epoch.
     Assigning,

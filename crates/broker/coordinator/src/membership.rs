@@ -2,13 +2,14 @@
 //! group (KIP-932) or a streams group (KIP-1071).
 //!
 //! A heartbeat takes three steps. `admit` updates the member, `update_target` runs the group type's
-//! assignor if the group has changed, and `reconcile` moves the member towards its target.
+//! assignor if the group has changed, and `reconcile` moves the member towards its target
+//! assignment. An assignment is a set of *units*: partitions, or the tasks of a streams group.
 //!
 //! # Invariants
 //! * Member epoch ≤ target epoch ≤ group epoch.
-//! * An active unit has at most one holder, which keeps it until it reports the revocation or is
-//!   removed (guarantee `one-owner-per-partition`).
-//! * A heartbeat that changes nothing takes no time in proportion to the group's size.
+//! * An active partition or task has at most one holder, which keeps it until it reports the
+//!   revocation or is removed (guarantee `one-owner-per-partition`).
+//! * The time for a heartbeat that changes nothing does not grow with the group's size.
 
 mod admit;
 mod classic;
@@ -52,7 +53,7 @@ pub const LEAVE_EPOCH: i32 = -1;
 /// The member epoch of a static member that has left and will come back.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// The stored state of the group as a whole.
+/// The stored state of a consumer, share or streams group that is not specific to a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Header {
@@ -87,13 +88,13 @@ pub struct Membership {
     next_deadline: Option<MonotonicMs>,
     /// The records that changed since [`Membership::take_changes`].
     changes: BTreeSet<MembershipKey>,
-    /// The causes of the new epochs, until the group takes them.
+    /// The causes of new group epochs that have not been reported as events yet.
     pub(crate) rebalances: Vec<Rebalance>,
     /// The sum of [`Member::profile_bytes`].
     profile_bytes: usize,
-    /// The memory of the members, without their units.
+    /// The estimated memory of the members, without their assignments.
     member_bytes: usize,
-    /// At least the number of units in all targets.
+    /// An upper bound on the number of partitions or tasks in all target assignments.
     target_units: usize,
     group_id_bytes: usize,
     allowance: Option<Allowance>,
@@ -115,7 +116,7 @@ impl Membership {
         group
     }
 
-    /// Raises both epochs to one that a member already has.
+    /// Raises the group epoch and the target epoch to at least `epoch`, which a member already has.
     fn start_at_epoch(&mut self, epoch: i32) {
         self.header.epoch = self.header.epoch.max(epoch);
         self.header.target_epoch = self.header.target_epoch.max(epoch);
@@ -162,13 +163,15 @@ impl Membership {
         self.recheck = true;
     }
 
-    /// Runs `assign` if the target is outdated and at least `interval_ms` old (KIP-1263).
+    /// Runs `assign` if the target assignment is outdated and at least `interval_ms` old
+    /// (KIP-1263).
     ///
-    /// `assign` returns one target per member, in the order of [`Membership::members`]. Given its
-    /// own result as the members' targets, it must return that again: targets are not stored, and a
-    /// new coordinator recomputes them from the current assignments.
+    /// `assign` returns one target assignment per member, in the order of [`Membership::members`].
+    /// It must be idempotent: given its own result, it must return that again. Target assignments
+    /// are not stored, so a new coordinator recomputes them from the current assignments.
     ///
-    /// Fails and keeps the target if the new one does not fit in the owner's share of memory.
+    /// Fails and keeps the old target assignment if the new one exceeds the memory share of the
+    /// group's owner.
     pub(crate) fn update_target(
         &mut self,
         now: Now,
@@ -217,8 +220,8 @@ impl Membership {
         }
     }
 
-    /// Adds a member, without the units that another member holds. Such conflicts come from a
-    /// partly committed write or from a faulty assignor of a classic group.
+    /// Adds a member, dropping any of its partitions or tasks that another member holds. Such
+    /// conflicts come from a partly committed write or from a faulty assignor of a classic group.
     fn insert(&mut self, member_id: &str, mut member: Member) {
         let process = &member.profile.process_id;
         for units in [&mut member.holding.assigned, &mut member.holding.revoking] {
@@ -242,7 +245,7 @@ impl Membership {
         self.changes.extend(MembershipKey::of_member(member_id));
     }
 
-    /// Takes a member out and releases its units, without a new epoch.
+    /// Removes a member and releases its partitions or tasks, without bumping the group epoch.
     fn take(&mut self, member_id: &str) -> Option<Member> {
         let member = self.members.remove(member_id)?;
         for unit in member.held() {
@@ -264,8 +267,12 @@ impl Membership {
         self.bump_epoch(cause.of([member_id]));
         if self.members.is_empty() {
             self.header.target_epoch = self.header.epoch;
-            // Free what only members need, because an empty group may stay for days.
-            (self.members, self.instances, self.claims, self.target_units) = Default::default();
+            // Replace the emptied maps to free their memory, because an empty group may stay for
+            // days.
+            self.members = BTreeMap::new();
+            self.instances = BTreeMap::new();
+            self.claims = Claims::default();
+            self.target_units = 0;
         }
     }
 

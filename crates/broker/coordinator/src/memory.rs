@@ -1,8 +1,9 @@
 //! Charges the memory of a coordinator's state to tenants (guarantee `tenant-fairness`).
 //!
-//! All local partitions of an internal topic share one [`StateBudget`], standbys included. It has
-//! two ledgers, so that a tenant that has stored all it may can still join groups and run
-//! transactions. Only requests are refused: replayed state is always charged.
+//! All local partitions of an internal topic share one [`StateBudget`], standbys included. It
+//! limits stored state and active state separately, so that a tenant at its limit for stored state
+//! can still join groups and run transactions. Only requests are refused: state replayed from the
+//! log is always charged, even beyond the limit.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +17,7 @@ use ottla_budget::{Exhausted, Ledger, Tenant, Usage};
 /// Maximum number of refused tenants that are remembered for the log.
 const REFUSED_MAX: usize = 16;
 
-/// Returns what glibc's allocator holds for a buffer of this length.
+/// Returns the bytes that glibc's allocator uses for a buffer of `len` bytes.
 pub(crate) fn heap(len: usize) -> usize {
     match len {
         0 => 0,
@@ -29,7 +30,7 @@ pub(crate) const fn entry<T>() -> usize {
     2 * size_of::<T>()
 }
 
-/// Returns the memory of a B-tree's nodes. The first has room for 11 entries.
+/// Returns the memory of a B-tree with `len` entries. Its first node always has space for 11.
 pub(crate) fn tree<T>(len: usize) -> usize {
     match len {
         0 => 0,
@@ -42,12 +43,12 @@ pub(crate) fn names<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> usi
     tree::<String>(names.len()) + names.map(|name| heap(name.len())).sum::<usize>()
 }
 
-/// Bytes in each ledger. Subtraction saturates.
+/// An amount of stored and of active memory, in bytes. Subtraction saturates at zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cost {
-    /// What stays until it expires or is deleted: groups, offsets and transactional ids.
+    /// State that stays until it expires or is deleted: groups, offsets and transactional ids.
     pub(crate) stored: usize,
-    /// What ends with its client: members and open transactions.
+    /// State that ends when its client stops: members and open transactions.
     pub(crate) active: usize,
 }
 
@@ -108,8 +109,8 @@ impl Default for StateBudget {
 }
 
 impl StateBudget {
-    /// `resources` names the ledgers of stored and of active state. The first gets `bytes`, and
-    /// the second half as much.
+    /// Creates a budget of `bytes` for stored state, plus half as much for active state.
+    /// `resources` has the names of these two limits for metrics and errors.
     pub fn new(resources: [&'static str; 2], bytes: usize) -> StateBudget {
         StateBudget(Arc::new(Mutex::new(Ledgers {
             stored: Ledger::new(resources[0], bytes),
@@ -129,7 +130,7 @@ impl StateBudget {
         Vec::from_iter(std::mem::take(&mut self.lock().refused).into_values())
     }
 
-    /// Fails if the tenant may not hold `growth` more. Charges nothing.
+    /// Fails if `growth` would take the tenant beyond its share. Charges nothing.
     pub(crate) fn check(&self, tenant: &Tenant, growth: Cost) -> Result<(), Exhausted> {
         if growth == Cost::default() {
             return Ok(());
@@ -152,7 +153,9 @@ impl StateBudget {
     }
 
     fn change(&self, tenant: &Tenant, old: Cost, new: Cost) {
-        let (less, more, mut ledgers) = (old - new, new - old, self.lock());
+        let less = old - new;
+        let more = new - old;
+        let mut ledgers = self.lock();
         ledgers.stored.release(tenant, less.stored);
         ledgers.active.release(tenant, less.active);
         ledgers.stored.charge(tenant, more.stored);
@@ -177,12 +180,13 @@ impl<'a> Charge<'a> {
     }
 }
 
-/// What one partition has charged to the broker's budget. Dropping it releases all of that.
+/// The memory that one partition has charged to the broker's budget. Dropping it releases the
+/// memory.
 #[derive(Debug)]
 pub(crate) struct Charges {
     pub(crate) budget: StateBudget,
     held: BTreeMap<Tenant, Cost>,
-    /// Pays for state whose records name no owner.
+    /// The placeholder tenant that is charged for state whose records name no owner.
     unknown: Tenant,
 }
 
@@ -236,12 +240,12 @@ impl Drop for Charges {
 pub(crate) struct Allowance {
     pub(crate) budget: StateBudget,
     pub(crate) tenant: Tenant,
-    /// The bytes of the group's members that are charged already.
+    /// The bytes that are already charged for the group's members.
     pub(crate) charged: usize,
 }
 
 impl Allowance {
-    /// Fails if the members may not take `bytes` in total.
+    /// Fails if growing the members' memory to `bytes` would exceed the owner's share.
     pub(crate) fn check(&self, bytes: usize) -> Result<(), Exhausted> {
         let growth = Cost::active(bytes.saturating_sub(self.charged));
         self.budget.check(&self.tenant, growth)

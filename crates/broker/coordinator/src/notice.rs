@@ -1,4 +1,5 @@
-//! What the group coordinator reports for the history of events. No state depends on it.
+//! The group changes that the coordinator reports for the cluster's event history. No coordinator
+//! state depends on them.
 
 use ottla_budget::Tenant;
 
@@ -17,18 +18,17 @@ pub enum GroupChange {
     Rebalance(Rebalance),
     /// A client outside the group has set this many offsets.
     OffsetsReset(usize),
-    /// A member has committed this many offsets below the stored ones (guarantee
-    /// `committed-offsets-survive`).
+    /// A member has committed this many offsets that are lower than the stored offsets.
     OffsetsRewound(usize),
 }
 
-/// A change that starts a rebalance, or that removes members during one.
+/// A change that starts a rebalance, or that removes members during a rebalance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rebalance {
     pub cause: RebalanceCause,
     /// The first member that the cause applies to; empty if it applies to the group.
     pub member_id: String,
-    /// The number of further members.
+    /// The number of other members that the cause applies to.
     pub others: usize,
 }
 

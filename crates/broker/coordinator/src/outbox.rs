@@ -67,7 +67,8 @@ pub(crate) enum Purpose {
     StaticMember { token: ReplyToken, joined: Joined },
     /// A generation without members. No request waits for this write.
     EmptyGeneration,
-    /// The changed members of a consumer, share or streams group, which holds the responses.
+    /// The changed members of a consumer, share or streams group. The group keeps the responses
+    /// that wait for this write.
     Membership { group_id: String },
     /// Share partitions, with the reply to send on success.
     Shares {
@@ -102,7 +103,7 @@ pub(crate) struct Outbox {
     next_token: u64,
     /// The rebalances not yet taken by the runtime, with their group ids.
     pub(crate) rebalances: Vec<(String, Rebalance)>,
-    /// Offset resets, by the write that must commit before they move to `notices`.
+    /// The offset reset events of in-flight writes. Each moves to `notices` if its write commits.
     pub(crate) resets: std::collections::BTreeMap<PersistToken, Notice>,
     pub(crate) notices: Vec<Notice>,
 }

@@ -26,7 +26,8 @@ pub(crate) struct PendingOffsets {
     bytes_by_group: BTreeMap<String, usize>,
 }
 
-/// Returns the memory of a pending offset: its record, two more copies of its key, and tree nodes.
+/// Returns the memory of an offset in an open transaction: its record, two more copies of its key,
+/// and B-tree nodes.
 pub(crate) fn pending_bytes(group_id: &str, topic: &str, metadata: &str) -> usize {
     1_024 + 3 * (heap(group_id.len()) + heap(topic.len())) + heap(metadata.len())
 }

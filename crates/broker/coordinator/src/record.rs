@@ -31,7 +31,8 @@ const MEMBER_PROFILE: i16 = 1_001;
 const MEMBER_ASSIGNMENT: i16 = 1_002;
 const GROUP_OWNER: i16 = 1_003;
 
-/// Identifies a record within a consumer, share or streams group. A write has them in this order.
+/// Identifies a record within a consumer, share or streams group. Records are written in the order
+/// of these variants.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MembershipKey {
     Profile(String),
@@ -67,7 +68,7 @@ pub enum OffsetsRecord {
     Share(ShareRecord),
     Owner {
         group_id: String,
-        /// Who is charged for the group; `None` for a tombstone.
+        /// The tenant that is charged for the group; `None` for a tombstone.
         value: Option<GroupOwner>,
     },
     Group {
@@ -91,7 +92,7 @@ impl OffsetsRecord {
     /// Returns the record's key and value. A value of `None` is a tombstone.
     ///
     /// # Errors
-    /// A string or byte array exceeds the length limit of the record's schema.
+    /// Fails if a string or byte array exceeds the length limit of the record's schema.
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
         let mut key = Vec::with_capacity(64);
         let value = match self {
@@ -140,7 +141,8 @@ impl OffsetsRecord {
     /// Decodes a record. Returns `None` for an unknown key type.
     ///
     /// # Errors
-    /// The key or value is truncated or malformed, or the value has an unsupported version.
+    /// Fails if the key or value is truncated or malformed, or the value has an unsupported
+    /// version.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<OffsetsRecord>, DecodeError> {
         let mut reader = Reader::new(key, false);
         let record = match reader.buf.try_get_i16()? {

@@ -71,7 +71,8 @@ pub struct Joined {
     pub members: Vec<JoinedMember>,
 }
 
-/// A SyncGroup request, with which a member asks for its assignment and the group leader supplies all.
+/// A SyncGroup request, with which a member asks for its assignment. The group leader's request
+/// also supplies the assignments of all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncRequest {
     pub group_id: String,
@@ -117,7 +118,7 @@ pub struct LeavingMember {
     pub group_instance_id: Option<String>,
 }
 
-/// A LeaveGroup request, from a member itself or from an admin client that removes several.
+/// A LeaveGroup request, from a member itself or from an admin client that removes several members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaveRequest {
     pub group_id: String,
@@ -149,9 +150,10 @@ pub enum CommitKind {
     Plain,
     /// TxnOffsetCommit: the offsets take effect with the transaction's commit marker.
     Transactional,
-    /// Like `Plain`, for the offsets that a mirror copies.
+    /// Offsets that a mirror copies from its source. They take effect once they are replicated.
     Mirrored,
-    /// Like `Plain`, but also while the group has members: their offsets are beyond the end of the log.
+    /// Offsets that are moved back because they are beyond the end of a truncated log. Unlike
+    /// `Plain`, this is accepted from a non-member while the group has members.
     Rewind,
 }
 
@@ -192,7 +194,8 @@ pub struct FetchOffsetsRequest {
     pub require_stable: bool,
 }
 
-/// One partition of an OffsetFetch response. `committed` is `None` if the group has no offset for it.
+/// One partition of an OffsetFetch response. `committed` is `None` if the group has no offset for
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedOffset {
     pub partition: PartitionIndex,

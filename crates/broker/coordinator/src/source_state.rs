@@ -1,4 +1,5 @@
-//! The groups and transactions of another cluster, from copies of its coordinators' topics (ADR 50).
+//! Rebuilds the groups and transactions of a mirror's source cluster from copies of its internal
+//! topics (ADR 50).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,12 +18,13 @@ use crate::{
 
 const DECODED_BYTES_MAX: usize = 64 << 20;
 
-/// The memory of an entry without its texts, with that of a node of its map and of its mark as changed.
+/// Estimated memory of an entry without its strings. It includes the entry's share of a map node,
+/// and its key in the set of changed entries.
 const ENTRY_BYTES: usize = 400;
 
 /// A group, a topic and a partition.
 pub type OffsetKey = (String, String, PartitionIndex);
-/// With the offset of its record. `None` is a deletion.
+/// A committed offset (`None` for a tombstone), with the log offset of the record that stores it.
 type Stored = (i64, Option<OffsetCommitValue>);
 
 /// An internal topic in which the coordinators of a mirror's source keep their state.
@@ -49,12 +51,14 @@ impl StateTopic {
     }
 }
 
-/// What the positions of groups in one batch depend on.
+/// The partitions that the committed offsets in one batch depend on, for a consistent cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Inputs {
-    /// These partitions, by topic and index, and those of the batch's transaction. Empty without positions.
+    /// The offsets were committed in a transaction. They depend on that transaction's partitions,
+    /// and on these partitions (topic and index) that they point into. Empty if the batch has no
+    /// offsets.
     OfTransaction(Vec<(String, PartitionIndex)>),
-    /// The positions are in no transaction.
+    /// The offsets were committed outside a transaction, so they may depend on any partition.
     Unknown,
 }
 
@@ -67,20 +71,21 @@ pub enum ReplayError {
     Record(#[from] DecodeError),
 }
 
-/// The committed offsets, share partitions and transactions of another cluster, which are rebuilt by
-/// replaying copies of its internal topics.
+/// The committed offsets, share partitions and transactions of another cluster, which are rebuilt
+/// by replaying copies of its internal topics.
 #[derive(Debug, Default)]
 pub struct SourceState {
     offsets: BTreeMap<OffsetKey, Stored>,
     /// The offsets of each producer's open transaction.
     pending: BTreeMap<i64, BTreeMap<OffsetKey, Stored>>,
-    /// By group and the source's topic id.
+    /// The share partitions, by group id and partition id on the source.
     pub shares: BTreeMap<(String, PartitionId), MirroredShare>,
     pub transactions: BTreeMap<String, TxnMetadata>,
-    /// What has changed since the caller emptied these.
+    /// The offsets that have changed since the caller last emptied this set.
     pub changed_offsets: BTreeSet<OffsetKey>,
+    /// The share partitions that have changed since the caller last emptied this set.
     pub changed_shares: BTreeSet<(String, PartitionId)>,
-    /// At least the estimated memory of the state.
+    /// An upper bound on the estimated memory of the state.
     bytes_bound: usize,
     /// The first group or transactional id that [`SourceState::shrink_to`] has dropped.
     pub dropped: Option<String>,
@@ -90,7 +95,7 @@ impl SourceState {
     /// Applies the next batch of a partition. Applying a batch again changes nothing.
     ///
     /// # Errors
-    /// The batch is malformed, or has a record of a later version.
+    /// Fails if the batch is malformed, or has a record of an unsupported version.
     pub fn apply(
         &mut self,
         topic: StateTopic,
@@ -131,7 +136,7 @@ impl SourceState {
     /// Returns the states of transactions that a batch of `__transaction_state` stores.
     ///
     /// # Errors
-    /// See [`SourceState::apply`].
+    /// Fails as [`SourceState::apply`] does.
     pub fn transactions_in(
         header: &BatchHeader,
         batch: &[u8],
@@ -149,10 +154,10 @@ impl SourceState {
         Ok(found)
     }
 
-    /// Returns what the positions in a batch of a topic of groups depend on.
+    /// Returns the partitions that the committed offsets or share states in a batch depend on.
     ///
     /// # Errors
-    /// See [`SourceState::apply`].
+    /// Fails as [`SourceState::apply`] does.
     pub fn inputs_in(
         topic: StateTopic,
         header: &BatchHeader,
@@ -176,7 +181,8 @@ impl SourceState {
             .filter(|transaction| transaction.state == TxnState::PrepareCommit)
     }
 
-    /// Applies the offsets of [`SourceState::committing`], and marks everything as changed.
+    /// Applies the pending offsets of transactions that are committed but lack their markers, and
+    /// marks all state as changed.
     pub fn finish(&mut self) {
         for producer in Vec::from_iter(
             self.committing()
@@ -213,8 +219,8 @@ impl SourceState {
         );
     }
 
-    /// Drops the largest groups and idle transactional ids if they take more memory than about
-    /// `bytes_max`. Most calls do not visit the state.
+    /// Drops the largest groups and idle transactional ids until the state takes about `bytes_max`
+    /// or less. Most calls return at once, because a running estimate is below the limit.
     pub fn shrink_to(&mut self, bytes_max: usize) {
         if self.bytes_bound / 9 * 8 <= bytes_max {
             return;
@@ -274,7 +280,8 @@ impl SourceState {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), DecodeError> {
-        // The records of members are of no use here, and have other versions in each release.
+        // Skip the records of group members without decoding them. A mirror does not need them, and
+        // their versions differ between releases.
         if !matches!({ key }.try_get_i16()?, 0 | 1 | ShareRecord::KEY_TYPE) {
             return Ok(());
         }
@@ -361,7 +368,8 @@ impl SourceState {
     }
 }
 
-/// A cut and a promotion depend on every transaction that is not idle.
+/// Returns whether a transactional id has no unfinished transaction. Only such ids may be dropped,
+/// because consistent cuts and the promotion depend on the ids with an unfinished transaction.
 fn is_idle(transaction: &TxnMetadata) -> bool {
     transaction.partition_names().next().is_none()
 }

@@ -69,7 +69,8 @@ pub(crate) fn decode_assignment(assignment: &[u8]) -> Option<Partitions> {
     })
 }
 
-/// Encodes an assignment in the version of the member's subscription. Versions 0 to 3 are alike.
+/// Encodes an assignment in the version of the member's subscription. Versions 0 to 3 have the same
+/// layout.
 pub(crate) fn encode_assignment(subscription: &[u8], partitions: &Partitions) -> Option<Bytes> {
     let version = version(&mut Reader::new(subscription, false)).unwrap_or(0);
     let mut out = Vec::from(version.min(3).to_be_bytes());
@@ -116,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_found_and_junk_is_unknown() {
+    fn subscribed_topics_are_parsed_and_malformed_metadata_yields_none() {
         let metadata = [
             &[0, 1, 0, 0, 0, 2, 0, 1][..],
             b"a",

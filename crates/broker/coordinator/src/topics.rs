@@ -21,11 +21,12 @@ pub trait Topics {
     fn is_soft_deleted(&self, _topic_id: TopicId) -> bool {
         false
     }
-    /// Returns whether the promotion of a mirror has cut a log between two of its leader epochs.
+    /// Returns whether the promotion of a mirror truncated a log between two of its leader epochs.
     fn cut_between(&self, _id: PartitionId, _earlier: LeaderEpoch, _later: LeaderEpoch) -> LogCut {
         LogCut::None
     }
-    /// Returns the offset to which the forced promotion of a mirror is about to cut a partition.
+    /// Returns the offset to which the forced promotion of a mirror is about to truncate a
+    /// partition.
     fn pending_cut(&self, _name: &str, _partition: PartitionIndex) -> Option<Offset> {
         None
     }
@@ -39,8 +40,9 @@ pub trait Topics {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogCut {
     None,
-    /// The offsets from this one on have other records now.
+    /// The log was truncated to this offset, so later offsets may now hold other records.
     At(Offset),
-    /// The partition is mirrored, and this broker's metadata lacks the later epoch.
+    /// The partition is mirrored, and this broker's metadata does not have the later leader epoch
+    /// yet.
     Unknown,
 }

@@ -1,4 +1,4 @@
-//! Evens out items among holders that can each take any of them.
+//! Distributes items evenly among holders, where any holder can take any item.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ pub(super) fn balance<T>(
                 else {
                     break;
                 };
-                // The busiest holder drops out if its load comes from other items only.
+                // Stop considering the busiest holder if it has none of these items to give away.
                 let Some(item) = held[donor].pop() else {
                     continue;
                 };

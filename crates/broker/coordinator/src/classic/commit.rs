@@ -31,8 +31,9 @@ impl ClassicGroup {
         self.check_member(member_id, request.group_instance_id.as_deref())?;
         self.check_generation(request.generation)?;
         if kind == CommitKind::Transactional {
-            // The record precedes the next assignment in the log, so a partition's next owner
-            // finds the offset unstable (KIP-447).
+            // Allow the commit even during a rebalance. Its record precedes the next assignment in
+            // the log, so the partition's next owner sees the offset as unstable and waits
+            // (KIP-447).
             return Ok(());
         }
         if self.state == ClassicState::CompletingRebalance {

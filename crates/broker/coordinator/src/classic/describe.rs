@@ -59,7 +59,8 @@ impl ClassicGroup {
         protocols.map(|protocol| protocol.metadata.len()).sum()
     }
 
-    /// Returns when the group entered its current state. A timestamp of zero is unknown.
+    /// Returns when the group entered its current state, as monotonic and wall-clock time. A
+    /// wall-clock time of zero means unknown.
     pub(crate) fn state_since(&self) -> (MonotonicMs, WallClockMs) {
         (self.state_since, self.state_timestamp)
     }

@@ -53,7 +53,8 @@ impl ClassicGroup {
     fn await_id(&mut self, now: Now, request: &JoinRequest, member_id: &str) {
         let session = u64::try_from(request.session_timeout_ms).unwrap_or(0);
         let until = now.monotonic.plus_ms(session.min(PENDING_ID_TIMEOUT_MS));
-        // A client whose id is evicted gets UNKNOWN_MEMBER_ID and starts again.
+        // Evict the pending member id that expires first. Its client gets UNKNOWN_MEMBER_ID and
+        // joins again.
         if self.pending_members.len() >= PENDING_IDS_MAX {
             let first = self.pending_members.iter().min_by_key(|(_, until)| **until);
             if let Some(evicted) = first.map(|(id, _)| id.clone()) {

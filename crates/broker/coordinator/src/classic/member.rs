@@ -121,8 +121,9 @@ impl Member {
         self.session_deadline = now.plus_ms(positive_ms(self.session_timeout_ms));
     }
 
-    /// Returns whether the member's session has expired. A member with a parked request cannot send
-    /// heartbeats and does not expire, except a new member, which has a longer deadline.
+    /// Returns whether the member's session has expired. A member with a waiting JoinGroup or
+    /// SyncGroup cannot send heartbeats and does not expire, except a new member, which has a
+    /// longer deadline.
     pub(super) fn is_expired(&self, now: MonotonicMs) -> bool {
         let parked = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
         self.session_deadline <= now && (self.is_new || !parked)
@@ -149,16 +150,16 @@ impl Member {
         }
     }
 
-    /// Parks a JoinGroup request. The member's earlier parked one, if any, fails with
-    /// `RebalanceInProgress`.
+    /// Holds a JoinGroup request until the join phase ends. If an earlier JoinGroup of the member
+    /// is still waiting, that request fails with `RebalanceInProgress`.
     pub(super) fn park_join(&mut self, token: ReplyToken, out: &mut Outbox) {
         if let Some(earlier) = self.awaiting_join.replace(token) {
             out.join(earlier, Err(GroupError::RebalanceInProgress));
         }
     }
 
-    /// Parks a SyncGroup request. The member's earlier parked one, if any, fails with
-    /// `RebalanceInProgress`.
+    /// Holds a SyncGroup request until the assignment is committed. If an earlier SyncGroup of the
+    /// member is still waiting, that request fails with `RebalanceInProgress`.
     pub(super) fn park_sync(&mut self, token: ReplyToken, out: &mut Outbox) {
         if let Some(earlier) = self.awaiting_sync.replace(token) {
             out.sync(earlier, Err(GroupError::RebalanceInProgress));

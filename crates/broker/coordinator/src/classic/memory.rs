@@ -1,5 +1,5 @@
-//! The memory that a group's members take, and what a request would add to it (guarantee
-//! `tenant-fairness`).
+//! Estimates the memory of a classic group's members, and how much a request would add to it
+//! (guarantee `tenant-fairness`).
 
 use crate::{
     JoinRequest, Protocol, SyncRequest,
@@ -11,12 +11,13 @@ use super::{ClassicGroup, member::Member};
 /// Subscriptions and assignments count as at least this much, so that a tenant at its limit can
 /// still rebalance when they change a little.
 const METADATA_BYTES_MIN: usize = 512;
-/// The first nodes of a classic group's maps.
+/// The fixed memory of a classic group's maps: the first B-tree node of each.
 const MAPS_BYTES: usize = 4 << 10;
 /// The length that the coordinator appends to a client id or instance id to form a member id.
 const ID_SUFFIX_BYTES: usize = 37;
 
-/// Everything counts twice, because the committed record has a copy. The id is also in three maps.
+/// Estimates a member's memory. Its data counts twice, because the committed record holds a copy.
+/// Its id counts more often, because it is also a key in three maps.
 fn member_bytes(id_bytes: usize, client_id: &str, protocols: &[Protocol]) -> usize {
     let protocols = protocols.iter().map(|protocol| {
         size_of::<Protocol>() + heap(protocol.name.len()) + heap(protocol.metadata.len())
@@ -41,7 +42,7 @@ impl Member {
 }
 
 impl ClassicGroup {
-    /// Returns the memory of the members. Linear in their number.
+    /// Returns the estimated memory of the members in bytes. Takes time linear in their number.
     pub(crate) fn member_bytes(&self) -> usize {
         let assigned = |member: &Member| {
             let next = self.assigning.as_ref();
@@ -65,7 +66,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Returns the bytes that a JoinGroup request would add to a group, or to a new one.
+    /// Returns the bytes that a JoinGroup request would add to `group`, or to a new group if that
+    /// is `None`.
     pub(crate) fn join_growth(group: Option<&ClassicGroup>, request: &JoinRequest) -> usize {
         let instance = request.group_instance_id.as_ref();
         let known = group.and_then(|group| {

@@ -200,8 +200,8 @@ impl ClassicGroup {
         common
     }
 
-    /// Selects the group's protocol: each member votes for its most preferred one among those that
-    /// all support.
+    /// Selects the group's protocol. Each member votes for its favorite among the protocols that
+    /// all members support.
     pub(super) fn select_protocol(&self) -> Option<String> {
         let common = self.common_protocols();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();

@@ -74,7 +74,8 @@ impl ClassicGroup {
             if member.is_expired(step.now.monotonic) {
                 expired.push(member.member_id.clone());
             } else if member.session_deadline <= step.now.monotonic {
-                member.renew_session(step.now.monotonic); // A parked member cannot send heartbeats.
+                // The member's request is waiting here, so it cannot send heartbeats.
+                member.renew_session(step.now.monotonic);
             }
         }
         for member_id in &expired {

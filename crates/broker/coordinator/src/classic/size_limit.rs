@@ -21,9 +21,8 @@ pub(crate) fn check_size(rules: &GroupRules, request: &JoinRequest) -> Result<()
         return Err(GroupError::RecordTooLarge);
     }
     let sizes = request.protocols.iter().map(memory_bytes);
-    let (largest, all) = sizes.fold((0, 0usize), |(largest, all), size| {
-        (size.max(largest), all.saturating_add(size))
-    });
+    let largest = sizes.clone().max().unwrap_or(0);
+    let all = sizes.fold(0, usize::saturating_add);
     if largest > rules.group_bytes_max / 2 || all > rules.group_bytes_max {
         return Err(GroupError::RecordTooLarge);
     }
@@ -36,7 +35,7 @@ fn memory_bytes(protocol: &Protocol) -> usize {
 }
 
 impl ClassicGroup {
-    /// Evicts the members that do not fit in the group record, preferring those that joined first.
+    /// Evicts the members that do not fit in the group record, keeping those that joined first.
     /// Assignment sizes are estimated from the previous generation. Without this, one extra member
     /// would block the whole group's rebalance.
     pub(super) fn evict_members_over_size_limit(&mut self, step: &mut Step<'_>) {

@@ -58,8 +58,8 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&request.member_id) {
             member.park_sync(token, step.out);
         }
-        // Accept only the leader's first assignment in a generation; a retry waits for that one
-        // (guarantee `one-owner-per-partition`).
+        // Accept only the leader's first assignment in a generation. A retried SyncGroup waits
+        // until that assignment is committed.
         if !self.is_leader(&request.member_id) || self.assigning.is_some() {
             return;
         }
@@ -68,18 +68,11 @@ impl ClassicGroup {
             .iter()
             .map(|(member_id, bytes)| (member_id, bytes))
             .collect();
+        let assignment_of = |id: &String| given.get(id).copied().cloned().unwrap_or_default();
         let assignments: BTreeMap<String, Bytes> = self
             .members
             .keys()
-            .map(|id| {
-                (
-                    id.clone(),
-                    given
-                        .get(id)
-                        .map(|bytes| (*bytes).clone())
-                        .unwrap_or_default(),
-                )
-            })
+            .map(|id| (id.clone(), assignment_of(id)))
             .collect();
         let purpose = Purpose::Assignment {
             group_id: step.group_id.to_owned(),
@@ -96,7 +89,7 @@ impl ClassicGroup {
         result: &Result<(), GroupError>,
     ) {
         if self.state != ClassicState::CompletingRebalance || self.generation != generation {
-            return; // A newer rebalance has already failed the parked SyncGroup requests.
+            return; // A newer rebalance has already failed the waiting SyncGroup requests.
         }
         let Some(assignments) = self.assigning.take() else {
             return;
@@ -154,7 +147,7 @@ impl ClassicGroup {
         })
     }
 
-    /// Ends the sync phase and fails all parked SyncGroup requests.
+    /// Ends the sync phase and fails all waiting SyncGroup requests.
     pub(super) fn end_sync_phase(&mut self, error: &GroupError, out: &mut Outbox) {
         self.assigning = None;
         self.pending_sync.clear();

@@ -1,6 +1,6 @@
-//! The memory of committed records (guarantee `tenant-fairness`).
+//! Estimates the memory of committed records (guarantee `tenant-fairness`).
 //!
-//! An entry also pays for its record's key, which checkpoints and tombstones repeat.
+//! An entry's cost includes its record key, which checkpoints and tombstones copy.
 
 use std::collections::BTreeMap;
 
@@ -20,18 +20,20 @@ type Offsets = BTreeMap<PartitionIndex, CommittedOffset>;
 
 /// Returns the cost of an offset, without the cost of its topic.
 pub(crate) fn offset(group_id: &str, topic: &str, metadata: &str) -> Cost {
-    // Short metadata may change in length when the owner is at its limit.
+    // Count at least 64 bytes of metadata, so that short metadata can change in length even if the
+    // group's owner is at its memory limit.
     let texts = group_id.len() + topic.len() + heap(metadata.len()).max(64);
     Cost::stored(entry::<(PartitionIndex, CommittedOffset)>() + texts)
 }
 
-/// Returns the cost of having any offset of a topic.
+/// Returns the fixed cost per topic for which a group has offsets.
 pub(crate) fn topic(name: &str) -> Cost {
     let nodes = tree::<(PartitionIndex, CommittedOffset)>(1) + tree::<(String, Offsets)>(1);
     Cost::stored(nodes + heap(name.len()))
 }
 
-/// Returns the cost of a share partition. Many runs also take memory on the partition's leader.
+/// Returns the cost of a share partition. `runs_bytes` is the encoded size of its record states. A
+/// large value also takes memory on the partition's leader, which counts as active memory.
 pub(crate) fn share(group_id: &str, runs_bytes: usize) -> Cost {
     const RUNS_BYTES_FREE: usize = 256;
     Cost {
@@ -40,7 +42,7 @@ pub(crate) fn share(group_id: &str, runs_bytes: usize) -> Cost {
     }
 }
 
-/// Returns the cost of the names that a classic group keeps after its members have left.
+/// Returns the cost of a classic group's protocol type, which it keeps after its members have left.
 pub(crate) fn protocol_type(name: &str) -> Cost {
     Cost::stored(2 * heap(name.len()))
 }

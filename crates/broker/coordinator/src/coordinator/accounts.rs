@@ -1,9 +1,9 @@
-//! Charges each group to its owner, and admits the requests that make a group larger (guarantee
-//! `tenant-fairness`).
+//! Charges each group's memory to its owner, and rejects requests that would exceed the owner's
+//! share (guarantee `tenant-fairness`).
 //!
-//! A group belongs to the tenant that created it. While it has no members, a tenant that joins it
-//! or adds offsets takes it over if its share allows that. The owner's record follows the group's
-//! first write, and no request waits for it.
+//! A group's *owner* is the tenant that created it. While the group has no members, a tenant that
+//! joins it or adds offsets becomes the owner, if the group fits into that tenant's share. The
+//! owner record is written after the group's first write, and no request waits for it.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ use crate::{
 
 use super::Coordinator;
 
-/// The stored size of a group's members is rewritten when it is off by a quarter and by this much.
+/// The owner record stores the memory of the group's members. It is rewritten when that value is
+/// off by at least a quarter, and by at least this many bytes.
 const MEMBER_BYTES_SLACK: usize = 16 << 10;
 
 #[derive(Debug, Default)]
@@ -54,7 +55,7 @@ impl Accounts {
         }
     }
 
-    /// Returns who pays for a group, and what is charged for its members.
+    /// Returns the tenant that is charged for a group, and the bytes charged for its members.
     fn payer(&self, group_id: &str) -> (&Tenant, usize) {
         match self.groups.get(group_id) {
             Some(account) => (
@@ -75,8 +76,8 @@ impl Accounts {
     }
 }
 
-/// Returns the cost of a group without members or offsets, on a leader. Its id is a key in six maps.
-/// Its own maps keep their first node once they were used.
+/// Returns the memory of a group without members or offsets on the leader. The group id is a key in
+/// six maps, and the group's own maps keep their first B-tree node once used.
 fn group_cost(group_id: &str) -> Cost {
     let entries = entry::<(String, Group)>()
         + entry::<(String, CommittedGroup)>()
@@ -86,7 +87,8 @@ fn group_cost(group_id: &str) -> Cost {
 }
 
 impl Coordinator {
-    /// Names the tenant whose requests follow, which owns the groups that they create.
+    /// Sets the tenant of the following requests. It becomes the owner of the groups that they
+    /// create.
     pub fn set_caller(&mut self, caller: Option<Tenant>) {
         self.accounts.caller = caller;
     }
@@ -96,7 +98,8 @@ impl Coordinator {
         self.accounts.payer(group_id).0
     }
 
-    /// Fails if the group may not be created or grow by `growth`.
+    /// Fails if creating the group, or growing it by `growth`, would exceed its owner's share of
+    /// memory. First makes the caller the owner if the group has no members or no owner.
     pub(super) fn admit(&mut self, group_id: &str, growth: Cost) -> Result<(), GroupError> {
         let accounts = &mut self.accounts;
         let growth = match (accounts.groups.get_mut(group_id), &accounts.caller) {
@@ -122,8 +125,10 @@ impl Coordinator {
         Ok(accounts.charges.budget.check(tenant, growth)?)
     }
 
-    /// Admits a write that adds `growth` and takes `write_bytes` while it is in flight, and returns
-    /// what to reserve for it. A group's charge covers two rewrites of its state.
+    /// Checks that a write fits into the owner's share, and returns the memory to reserve for it.
+    /// The write adds `growth` for good and takes `write_bytes` while it is in flight. In-flight
+    /// bytes up to twice the group's stored size are always allowed, so that a tenant at its limit
+    /// can still overwrite its offsets.
     pub(super) fn admit_write(
         &mut self,
         group_id: &str,
@@ -162,18 +167,19 @@ impl Coordinator {
         }
     }
 
-    /// Updates the charge of a group after a change to anything but its live members.
+    /// Updates the memory charge of a group whose live members have not changed.
     pub(super) fn recharge(&mut self, group_id: &str) {
         self.update_account(group_id, None);
     }
 
-    /// Updates the charge of a group after any change to it.
+    /// Updates the memory charge of a group, including its live members.
     pub(super) fn recharge_members(&mut self, group_id: &str) {
         let member_bytes = self.groups.get(group_id).map(Group::member_bytes);
         self.update_account(group_id, member_bytes);
     }
 
-    /// A standby charges what the members take on the leader, because it may have to load them.
+    /// Recomputes a group's memory charge. A standby charges the memory that the members take on
+    /// the leader, because it must load them if it becomes leader.
     fn update_account(&mut self, group_id: &str, member_bytes: Option<usize>) {
         let accounts = &mut self.accounts;
         let live = self.groups.get(group_id);
@@ -218,7 +224,8 @@ impl Coordinator {
         account.charged = cost;
     }
 
-    /// Drops what only the leader had charged.
+    /// Updates all charges after the leadership was lost, which releases the memory of live groups
+    /// and of writes in flight.
     pub(super) fn recharge_all(&mut self) {
         self.accounts.reservations.clear();
         for account in self.accounts.groups.values_mut() {
@@ -230,7 +237,7 @@ impl Coordinator {
         }
     }
 
-    /// Writes the owner's record of a stored group if it is missing or outdated.
+    /// Writes the owner record of a stored group if that record is missing or outdated.
     pub(super) fn store_owner(&mut self, group_id: &str) {
         let (Some(account), Some(group)) = (
             self.accounts.groups.get_mut(group_id),
@@ -266,14 +273,15 @@ impl Coordinator {
         }
     }
 
-    /// After a failure, the group's next change or expiry check repeats the write.
+    /// Notes that the write of an owner record has ended. If it failed, the group's next change or
+    /// expiry check repeats it.
     pub(super) fn on_owner_persisted(&mut self, group_id: &str) {
         if let Some(account) = self.accounts.groups.get_mut(group_id) {
             account.is_writing_owner = false;
         }
     }
 
-    /// Returns the tombstone of the owner's record, unless the group never had an owner.
+    /// Returns the tombstone for a group's owner record, or `None` if the group has no owner.
     pub(super) fn owner_tombstone(&self, group_id: &str) -> Option<OffsetsRecord> {
         self.accounts.groups.get(group_id)?.owner.as_ref()?;
         Some(OffsetsRecord::Owner {

@@ -80,7 +80,8 @@ impl Coordinator {
         }
     }
 
-    /// Writes tombstones for the group's metadata and for its committed, pending and in-flight offsets.
+    /// Writes tombstones for the group's metadata and for its committed, pending and in-flight
+    /// offsets.
     pub(super) fn remove_group(&mut self, now: Now, group_id: &str, token: Option<ReplyToken>) {
         let Some(group) = self.groups.get_mut(group_id) else {
             return;

@@ -58,7 +58,8 @@ impl Coordinator {
         group.classic_step(now, &self.rules, &mut self.outbox)
     }
 
-    /// A consumer group checks the growth of its members itself.
+    /// Checks that a JoinGroup request fits into the memory share of the group's owner. A consumer
+    /// group with members is skipped, because it checks its own growth.
     fn admit_join(&mut self, request: &JoinRequest) -> Result<(), GroupError> {
         let group = self.groups.get(&request.group_id);
         if group.is_some_and(|group| group.membership().is_some() && !group.is_vacant()) {
@@ -69,7 +70,8 @@ impl Coordinator {
             .and_then(ClassicGroup::protocol_type)
             .unwrap_or_default();
         let names = costs::protocol_type(&request.protocol_type) - costs::protocol_type(old_type);
-        // An existing group may take a usual protocol type when its owner is at the limit.
+        // Let an existing group take a protocol type of normal length (128 bytes of memory) for
+        // free, so that it can be joined even if its owner is at the memory limit.
         let growth = names - Cost::stored(group.map_or(0, |_| 128));
         let members = Cost::active(ClassicGroup::join_growth(classic, request));
         self.admit(&request.group_id, growth + members)
@@ -123,9 +125,9 @@ impl Coordinator {
     /// Handles a Heartbeat request of the classic protocol, which renews the member's session.
     ///
     /// # Errors
-    /// `RebalanceInProgress` if the member must rejoin; its session is still renewed. The request also fails
-    /// if the group id is invalid, the group is being deleted, the member is unknown or fenced, or the
-    /// generation is not its own.
+    /// Fails with `RebalanceInProgress` if the member must rejoin; its session is still renewed.
+    /// Also fails if the group id is invalid, the group is being deleted, the member is unknown or
+    /// fenced, or the generation is wrong.
     pub fn heartbeat(&mut self, now: Now, request: &HeartbeatRequest) -> Result<(), GroupError> {
         check_group_id(&request.group_id)?;
         let group = self
@@ -142,8 +144,8 @@ impl Coordinator {
     /// Handles a LeaveGroup request, and returns one result per member, in request order.
     ///
     /// # Errors
-    /// `InvalidGroupId`, or `CoordinatorNotAvailable` if the group is being deleted; no member is removed
-    /// then. A member that is unknown or fenced fails only its own result.
+    /// Fails with `InvalidGroupId`, or with `CoordinatorNotAvailable` if the group is being
+    /// deleted. No member is removed then. An unknown or fenced member fails only its own result.
     pub fn leave(
         &mut self,
         now: Now,

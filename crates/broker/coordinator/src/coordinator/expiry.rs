@@ -1,9 +1,9 @@
 //! Expiry of committed offsets and empty groups (guarantee `no-early-expiry`).
 //!
 //! Age is measured on the monotonic clock, from when this process applied the record, so a
-//! wall-clock jump deletes nothing. State from before this leadership may be older than that. It also
-//! expires by its timestamp and the cluster's clock (guarantee `no-early-expiry`), but only after a
-//! grace period, in which consumers can return from an outage.
+//! wall-clock jump deletes nothing. That underestimates the age of state that was loaded from the
+//! log. Such state therefore also expires by its timestamp and the cluster's clock, but only after
+//! a grace period in which consumers can return from an outage.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,8 +23,8 @@ use super::{Coordinator, Topics, admin::tombstone};
 enum ExpiryPolicy {
     /// No offset may expire, because the members may still need any of them.
     Nothing,
-    /// All offsets may expire, measured from this time or their commit time, whichever is later.
-    /// A timestamp of zero is unknown.
+    /// All offsets may expire. Their age counts from this time or their commit time, whichever is
+    /// later. A wall-clock time of zero means unknown.
     AllSince(MonotonicMs, WallClockMs),
     /// Only offsets outside these subscribed topics may expire, measured from their commit time.
     Unsubscribed(BTreeSet<String>),
@@ -119,7 +119,8 @@ impl Coordinator {
         }
         let Some(stored) = self.committed.group(group_id) else {
             if group.is_idle() && group.had_generation() {
-                self.remove_group(now, group_id, None); // Its metadata may be in the log.
+                // Write tombstones, because an uncommitted metadata record may be in the log.
+                self.remove_group(now, group_id, None);
             } else {
                 self.reschedule_or_remove(group_id);
             }
@@ -146,9 +147,9 @@ impl Coordinator {
         }
     }
 
-    /// Deletes the offsets of deleted topics in all groups, also those of open transactions, as Kafka
-    /// does. A tombstone deletes every offset of its topic name, so it is left to
-    /// [`Coordinator::expire`] while a new topic of that name may have one.
+    /// Deletes the offsets of deleted topics in all groups, including those of open transactions,
+    /// as Kafka does. Tombstones are keyed by topic name. So if a recreated topic of the same name
+    /// may have an offset, the deletion is left to [`Coordinator::expire`].
     pub fn on_topics_changed(&mut self, topics: &dyn Topics) {
         self.delete_orphaned_shares(topics);
         let mut orphans = BTreeSet::new();
@@ -188,7 +189,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns whether a commit that is in flight or in doubt may be for a new topic of this name.
+    /// Returns whether an offset commit that is in flight or in doubt may be for a recreated topic
+    /// of this name.
     fn may_have_newer_offset(
         &self,
         group_id: &str,

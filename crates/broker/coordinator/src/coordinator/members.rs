@@ -1,4 +1,4 @@
-//! Routes requests to the groups whose assignment the broker computes.
+//! Routes requests to consumer, share and streams groups, whose assignment the broker computes.
 
 use crate::{
     GroupError, GroupType, JOIN_EPOCH, JoinRequest, MemberHeartbeat, Membership, MembershipKey,
@@ -12,8 +12,8 @@ use crate::{
 use super::{Coordinator, Topics, check_group_id};
 
 impl Coordinator {
-    /// Handles ConsumerGroupHeartbeat or ShareGroupHeartbeat. The reply is emitted once the member's
-    /// state is committed.
+    /// Handles ConsumerGroupHeartbeat or ShareGroupHeartbeat. The reply is emitted once the
+    /// member's state is committed.
     pub fn topic_heartbeat(
         &mut self,
         now: Now,
@@ -52,8 +52,8 @@ impl Coordinator {
     /// Handles StreamsGroupTopologyDescriptionUpdate.
     ///
     /// # Errors
-    /// The streams group or the member is unknown, the topology epoch is not the group's, or the description
-    /// is too large or does not fit into memory. The previous description then stays.
+    /// Fails if the streams group or the member is unknown, the topology epoch is wrong, or the
+    /// description is too large or does not fit into memory. The previous description is then kept.
     pub fn update_description(&mut self, update: DescriptionUpdate) -> Result<(), GroupError> {
         let group_id = update.group_id.clone();
         let group = self.membership_mut(&group_id, GroupType::Streams);
@@ -95,7 +95,8 @@ impl Coordinator {
         self.reply_to_member(now, group_id, &beat.member_id, token, reply(result));
     }
 
-    /// Returns the group that a join would start under an id that has no group of this type.
+    /// Returns the state that a group would start with if a member of `group_type` joined. The id
+    /// must be unused, or belong to a group that can be converted to that type.
     pub(crate) fn vacancy(
         &self,
         now: Now,
@@ -110,7 +111,7 @@ impl Coordinator {
         }
     }
 
-    /// Makes `membership` the state of the group. The next `schedule` writes it.
+    /// Makes `membership` the state of the group. The next call of `schedule` writes it to the log.
     pub(crate) fn install(&mut self, now: Now, group_id: &str, membership: Membership) {
         let group = self.groups.entry(group_id.to_owned());
         group
@@ -118,10 +119,11 @@ impl Coordinator {
             .convert(now, Some(membership));
     }
 
-    /// Returns a consumer, share or streams group, or `GroupIdNotFound` if it has another type.
+    /// Returns the consumer, share or streams group with this id and type.
     ///
     /// # Errors
-    /// `InvalidGroupId` if the id is empty or too long, and `GroupIdNotFound` also if there is no such group.
+    /// Fails with `InvalidGroupId` if the id is empty or too long, and with `GroupIdNotFound` if
+    /// there is no such group of this type.
     pub fn membership(
         &self,
         group_id: &str,
@@ -230,10 +232,11 @@ impl Coordinator {
                 }
             }
         }
-        // The heartbeats of classic members do not run the assignor.
+        // Run the assignor now for groups with classic members, whose heartbeats do not run it.
         for group_id in with_classic_members {
             if let Some(membership) = self.membership_mut(&group_id, GroupType::Consumer) {
-                // Over the limit, the group keeps its target and the refusal is logged.
+                // If the new target assignment exceeds the memory limit, the group keeps the old
+                // one. The refusal is logged elsewhere.
                 let _ = membership.update_target(now, 0, |group| assign(group, default, topics));
             }
             self.recharge_members(&group_id);

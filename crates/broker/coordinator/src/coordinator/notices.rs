@@ -4,7 +4,9 @@ use crate::{CommitKind, CommitRequest, GroupChange, Notice, Now, OffsetsRecord};
 
 use super::Coordinator;
 
-/// Commits from outside a group that are closer together than this come from a consumer.
+/// Commits from a non-member that are closer together than this are taken to come from a consumer
+/// with manual assignment, not from an offset reset. Also the minimum time between two reports of a
+/// member that rewinds.
 const RESET_PAUSE_MS: u64 = 60_000;
 
 impl Coordinator {
@@ -21,10 +23,11 @@ impl Coordinator {
         notices
     }
 
-    /// Tells an offset reset from the commit of a consumer that assigns its own partitions, which is
-    /// the same request. A reset rewinds, or is an isolated commit to a group that has had members.
-    /// A member rewinds by a seek, or by a commit that arrives late (guarantee
-    /// `committed-offsets-survive`).
+    /// Returns the event to report if a commit resets or rewinds offsets.
+    ///
+    /// An offset reset is the same request as the commit of a consumer with manual assignment. It
+    /// counts as a reset if it moves an offset back, or is an isolated commit to a group that has
+    /// had members. A member's commit moves an offset back after a seek, or if it arrives late.
     pub(super) fn reset_notice(
         &mut self,
         now: Now,
@@ -55,7 +58,8 @@ impl Coordinator {
             if rewound == 0 {
                 return None;
             }
-            // A consumer that seeks back for each retry must not flood the history.
+            // Rate-limit the event, or a consumer that seeks back for each retry would flood the
+            // history.
             let reported_at = &mut self.groups.get_mut(&request.group_id)?.rewind_reported_at;
             if reported_at.is_some_and(|at| now.monotonic.ms_since(at) < RESET_PAUSE_MS) {
                 return None;

@@ -92,7 +92,8 @@ impl Coordinator {
         self.reserve(&request.group_id, write, reservation);
     }
 
-    /// Admits all offsets, or else those that do not grow, with the error for the others.
+    /// Checks a commit against the memory limit. If not all offsets fit, admits only those that
+    /// need no more memory. Returns the memory to reserve, and the error for the other offsets.
     fn admit_part(
         &mut self,
         group_id: &str,
@@ -115,7 +116,7 @@ impl Coordinator {
         ))
     }
 
-    /// Returns whether the offset is new, or needs more memory than the stored one.
+    /// Returns whether the offset is new, or needs more memory than the stored offset.
     fn grows(&self, group_id: &str, topic: &str, partition: &CommitPartition) -> bool {
         let bytes = |metadata: &str| costs::offset(group_id, topic, metadata).stored;
         let group = self.committed.group(group_id);
@@ -123,7 +124,8 @@ impl Coordinator {
         old.is_none_or(|old| bytes(&partition.metadata) > bytes(&old.metadata))
     }
 
-    /// Fails if the valid offsets do not fit. Returns what to reserve while they are written.
+    /// Fails if the commit's valid offsets exceed the memory limit. Returns the memory to reserve
+    /// while they are written.
     fn admit_commit(
         &mut self,
         group_id: &str,
@@ -189,7 +191,8 @@ impl Coordinator {
         {
             return Err(GroupError::OffsetMetadataTooLarge);
         }
-        // Clients do not retry after this error, and go back to their committed offsets.
+        // Reject an offset beyond the point to which the log is about to be truncated. Clients do
+        // not retry ILLEGAL_GENERATION, but rejoin and resume from their committed offsets.
         if matches!(kind, CommitKind::Plain | CommitKind::Transactional)
             && topics
                 .pending_cut(topic, partition.partition)
@@ -200,11 +203,12 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Checks the member id and epoch of an OffsetFetch request, unless the group is a classic one.
+    /// Checks the member id and epoch of an OffsetFetch request. Classic groups have no such check.
     ///
     /// # Errors
-    /// `UnknownMemberId` if the group lacks the member. For another epoch, `StaleMemberEpoch`, or
-    /// `IllegalGeneration` if the member uses the classic protocol.
+    /// Fails with `UnknownMemberId` if the member is not in the group. For a wrong epoch, fails
+    /// with `StaleMemberEpoch`, or with `IllegalGeneration` if the member uses the classic
+    /// protocol.
     pub fn check_fetch(&self, request: &FetchOffsetsRequest) -> Result<(), GroupError> {
         let group = self.groups.get(&request.group_id);
         match (group.and_then(Group::membership), &request.member) {

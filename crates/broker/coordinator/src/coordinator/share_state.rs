@@ -1,7 +1,7 @@
 //! Stores share partitions for their leaders, and administers share group offsets (KIP-932).
 //!
-//! Membership and share state are in one log, so the check for an empty group and the change that
-//! needs it are atomic.
+//! A share group's members and its share partitions are stored in the same log, so an offset change
+//! is atomic with the check that the group is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,8 @@ impl Coordinator {
 
     /// Loads and stores share partitions. The reply is emitted once they are committed.
     pub fn sync_shares(&mut self, request: SyncShareState, topics: &dyn Topics, token: ReplyToken) {
-        // A session can outlive its member, and must not recreate offsets that were deleted since.
+        // Create a share partition only if the group has members. A share session can outlive its
+        // member, and must not recreate offsets that were deleted since.
         let has_members =
             self.check_empty_share_group(&request.group_id) == Err(GroupError::NonEmptyGroup);
         let group_id = &request.group_id;
@@ -57,8 +58,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns the highest start offset from which each share partition of a group may go on. A failed
-    /// write counts, because the next load repeats it.
+    /// Returns, for each share partition of a group, the highest start offset that it may resume
+    /// from. Failed writes count too, because the next load repeats them.
     pub fn highest_share_offsets(&self, group_id: &str) -> BTreeMap<PartitionId, Offset> {
         let committed = self
             .committed
@@ -80,8 +81,8 @@ impl Coordinator {
         costs::share(group_id, runs_bytes) - old.unwrap_or_default()
     }
 
-    /// Sets start offsets in an empty share group, which is created if it is missing. `None` deletes
-    /// a partition's state, so that `share.auto.offset.reset` applies again.
+    /// Sets start offsets in an empty share group, which is created if it is missing. `None`
+    /// deletes a partition's state, so that `share.auto.offset.reset` applies again.
     pub fn alter_share_offsets(
         &mut self,
         now: Now,
@@ -93,13 +94,13 @@ impl Coordinator {
         if offsets.is_empty() && !group_id.is_empty() && !self.groups.contains_key(group_id) {
             return self.outbox.reply(token, Reply::AlterShares(Ok(())));
         }
-        let cut_of =
+        // As for a consumer group, reject offsets beyond a pending truncation of the log.
+        let truncation_of =
             |id: &PartitionId| topics.pending_cut(topics.topic_name(id.topic_id)?, id.partition);
-        // As for the commit of a consumer group.
-        if offsets
+        let is_beyond_truncation = offsets
             .iter()
-            .any(|(id, offset)| cut_of(id).is_some_and(|cut| *offset > Some(cut)))
-        {
+            .any(|(id, offset)| truncation_of(id).is_some_and(|end| *offset > Some(end)));
+        if is_beyond_truncation {
             return self.outbox.reply(
                 token,
                 Reply::AlterShares(Err(GroupError::IllegalGeneration)),
@@ -108,7 +109,8 @@ impl Coordinator {
         self.set_shares(now, group_id, offsets, &BTreeMap::new(), topics, token);
     }
 
-    /// Like [`Coordinator::alter_share_offsets`], with the encoded state of the records after the offsets.
+    /// Like [`Coordinator::alter_share_offsets`], but also sets the delivery state of the records
+    /// after each start offset, which `runs` holds in encoded form.
     pub fn set_shares(
         &mut self,
         now: Now,
@@ -151,7 +153,8 @@ impl Coordinator {
         }
     }
 
-    /// Deletes the state of topics in an empty share group. The reply has those that had any.
+    /// Deletes the state of topics in an empty share group. The reply lists the topics that had
+    /// state.
     pub fn delete_share_offsets(
         &mut self,
         group_id: &str,

@@ -25,7 +25,8 @@ impl Group {
             }
             None => Group::new(id, now),
         };
-        group.writes.add(stored.membership.keys().cloned()); // Left by a partial write.
+        // Delete any membership records that a partly committed write left without a header.
+        group.writes.add(stored.membership.keys().cloned());
         group
     }
 
@@ -48,7 +49,8 @@ impl Group {
             .filter(|group| may_upgrade && group.is_consumer_group())
             .ok_or(GroupError::GroupIdNotFound)?;
         if classic.state() != ClassicState::Stable {
-            // The owners are unknown until the rebalance ends. Clients retry this error.
+            // The partitions' owners are unknown until the rebalance ends. Clients retry this
+            // error.
             return Err(GroupError::CoordinatorLoadInProgress);
         }
         empty
@@ -56,7 +58,7 @@ impl Group {
             .ok_or(GroupError::NotUpgradable)
     }
 
-    /// Replaces the members by `membership`, or with `None` by an empty classic group.
+    /// Converts the group to `membership`, or to an empty classic group if that is `None`.
     pub(crate) fn convert(&mut self, now: Now, membership: Option<Membership>) {
         let generation = match &self.kind {
             Kind::Classic(group) => group.generation(),
@@ -68,7 +70,8 @@ impl Group {
         });
     }
 
-    /// Restarts the offset retention, and downgrades a group that has only classic members left.
+    /// If a member has left, restarts the offset retention period, and downgrades the group to
+    /// classic if only classic members remain.
     pub(crate) fn on_departures(&mut self, now: Now, rules: &GroupRules) {
         if let Kind::Managed(group) = &mut self.kind
             && group.membership.take_departure()

@@ -10,7 +10,7 @@ use super::Group;
 #[derive(Clone, Debug, Default)]
 pub(super) struct PendingCommits {
     count: usize,
-    /// The offset of the latest.
+    /// The offset of the latest of these commits.
     offset: i64,
 }
 
@@ -54,7 +54,7 @@ impl Group {
         self.pending_offsets.keys()
     }
 
-    /// Returns the offset of the partition's latest commit, if that is still being written.
+    /// Returns the offset of the partition's latest commit, if that commit is still being written.
     pub(crate) fn pending_offset(&self, topic: &str, partition: PartitionIndex) -> Option<i64> {
         if self.pending_offsets.is_empty() {
             return None;

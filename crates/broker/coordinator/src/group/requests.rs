@@ -1,4 +1,4 @@
-//! The requests and timers that groups of both kinds handle.
+//! The requests and timers that both classic and broker-assigned groups handle.
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::MonotonicMs;
@@ -13,7 +13,7 @@ use crate::{
 use super::{Group, Kind};
 
 impl Group {
-    /// Returns a classic group, with what it needs to change its state.
+    /// Returns the classic group and the context for one state change, or `None` for another type.
     pub(crate) fn classic_step<'a>(
         &'a mut self,
         now: Now,

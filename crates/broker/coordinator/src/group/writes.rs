@@ -2,8 +2,8 @@
 //! depend on them.
 //!
 //! # Invariant
-//! One write is in flight at a time, and the keys of a failed write are written again with the
-//! next. So when a member learns of a partition, its release by the last owner is committed
+//! One write is in flight at a time, and the keys of a failed write are included in the next write.
+//! So by the time a member is given a partition, the previous owner's release of it is committed
 //! (guarantee `one-owner-per-partition`).
 
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ impl Write {
 pub(super) struct Writes {
     next: Write,
     in_flight: Write,
-    /// The causes of the new epochs since the last flush.
+    /// The causes of the new group epochs since the last call of `flush`.
     rebalances: Vec<Rebalance>,
     pub(super) retry_at: Option<MonotonicMs>,
 }
@@ -87,8 +87,8 @@ impl Group {
     ) {
         self.collect_changes();
         if self.writes.contains(&key) {
-            // Only a write that starts after the request proves the leadership (guarantee
-            // `epoch-fencing`).
+            // Wait for the next write, not the one in flight. Only a write that starts after the
+            // request proves that this broker was still the coordinator when it arrived.
             self.writes.add([key]);
             self.writes.next.replies.push((token, reply));
             self.writes.retry_at = None;
@@ -112,8 +112,9 @@ impl Group {
         writes.in_flight = std::mem::take(&mut writes.next);
         let keys = &self.writes.in_flight.keys;
         let has_header = keys.contains(&MembershipKey::Header);
-        // The header decides the group's type. It is the last record of an upgrade, and its
-        // tombstone precedes those of the members, so a prefix of the write loses no member.
+        // The header decides the group's type. An upgrade writes it last, and a downgrade deletes
+        // it before the members' records. So no member is lost if only a prefix of the write is
+        // committed.
         let mut records = Vec::new();
         if has_header && let Some(classic) = self.classic() {
             records = classic.records(&self.id, true, None);

@@ -7,12 +7,13 @@ use super::{
     STATIC_LEAVE_EPOCH, Subscription, memory::member_bytes, storage,
 };
 
-/// Maximum size of one group's profiles, which bounds the assignor's time. It allows 65,536 members.
+/// Maximum total size of one group's member profiles, which bounds the assignor's run time. Each
+/// profile counts at least 1 KiB, so this allows 65,536 members.
 const PROFILE_BYTES_MAX: usize = 64 << 20;
 
 impl Membership {
-    /// Adds, removes or updates the sender and renews its session. `declare` sets the profile fields
-    /// of the group type. An error leaves the group unchanged.
+    /// Adds, removes or updates the sender and renews its session. `declare` sets the profile
+    /// fields that are specific to the group type. An error leaves the group unchanged.
     pub(crate) fn admit(
         &mut self,
         now: Now,
@@ -100,7 +101,8 @@ impl Membership {
             .ok_or(GroupError::UnknownMemberId)
     }
 
-    /// Returns whether the sender has the member's epoch, or only missed the responses with it.
+    /// Returns whether the heartbeat's epoch is acceptable: it is the member's epoch, or the
+    /// previous epoch of a client that only missed the response with the new one.
     fn is_current(&self, member: &Member, beat: &MemberHeartbeat) -> bool {
         let owns_nothing_else = || match &beat.owned {
             Some(owned) => owned.iter().all(|unit| member.held_since(unit).is_some()),
@@ -133,7 +135,8 @@ impl Membership {
                 return Err(GroupError::GroupMaxSizeReached);
             }
             Some(old) if old_id != *member_id => {
-                // The classic protocol cannot release an instance id: there the newcomer wins.
+                // A classic member has no way to release its instance id. So if either member is
+                // classic, the new member takes the id over.
                 let is_released = old.epoch() == STATIC_LEAVE_EPOCH
                     || old.profile.classic.is_some()
                     || profile.classic.is_some();
@@ -184,7 +187,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Keeps a static member's assignment for its successor until its session ends.
+    /// Handles a static member's temporary leave. Its assignment is kept for the next member with
+    /// its instance id, until the session times out.
     fn suspend(&mut self, member_id: &str) {
         if let Some(member) = self.members.get_mut(member_id) {
             member.finish_revocation(&mut self.claims);

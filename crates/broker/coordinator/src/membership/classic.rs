@@ -50,7 +50,8 @@ impl Membership {
             ));
         }
         for (stored, subscription, assigned) in members {
-            // A cooperative member may still use what the last rebalance took from it.
+            // A member with a cooperative assignor may still be consuming partitions that the last
+            // rebalance revoked from it.
             let owned = to_units(&subscription.owned, topics);
             let holding = Holding {
                 epoch,
@@ -88,7 +89,8 @@ impl Membership {
         Some(self)
     }
 
-    /// Returns the members as a rebalancing classic group, if all are classic and fit in its record.
+    /// Converts the group to the record of a classic group that is about to rebalance. Returns
+    /// `None` unless all members are classic and fit in that record.
     pub(crate) fn downgraded(&self, now: Now) -> Option<GroupMetadataValue> {
         if self
             .members
@@ -301,7 +303,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Handles one member of LeaveGroup, with which admin clients remove members of either protocol.
+    /// Removes one member for a LeaveGroup request. Admin clients send it for members of either
+    /// protocol.
     pub(crate) fn classic_leave(&mut self, leaving: &LeavingMember) -> Result<(), GroupError> {
         let instance = leaving.group_instance_id.as_deref();
         let member_id = leaving

@@ -58,7 +58,8 @@ impl Membership {
         }
     }
 
-    /// Returns the [`Unit::source`] of the units that read a topic.
+    /// Returns the [`Unit::source`] of a topic: its id or, in a streams group, the index of the
+    /// subtopology that reads it.
     fn source_of(&self, topic: &str, topics: &dyn Topics) -> Option<u128> {
         if self.header.group_type == GroupType::Streams {
             return self.header.topology.reader_of(topic);

@@ -1,4 +1,5 @@
-//! Heartbeat requests and responses. In a request, `None` means unchanged.
+//! Heartbeat requests and responses of consumer, share and streams groups. In a request, `None`
+//! means that the field is unchanged.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -24,11 +25,11 @@ pub struct MemberHeartbeat {
     pub group_type: GroupType,
     /// The member id, which the client chooses.
     pub member_id: String,
-    /// The member epoch, or one of the values for joining and leaving.
+    /// The member epoch, or [`JOIN_EPOCH`](super::JOIN_EPOCH) or one of the epochs for leaving.
     pub epoch: i32,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// The process of a streams member; read only at a join.
+    /// The process id of a streams member. It is read only when the member joins.
     pub process_id: Option<Arc<str>>,
     /// The member's `client.rack`.
     pub rack_id: Option<String>,
@@ -36,24 +37,25 @@ pub struct MemberHeartbeat {
     pub client_id: String,
     /// The client's address, formatted as `/address`.
     pub client_host: String,
-    /// How long the member may take to revoke units.
+    /// How long the member may take to revoke partitions or tasks.
     pub rebalance_timeout_ms: Option<u64>,
-    /// The units that the member is using.
+    /// The partitions or tasks that the member reports as owned.
     pub owned: Option<Units>,
-    /// Whether the request repeats all fields, as after an error, and so asks for the assignment.
+    /// Whether the request has all fields set, as after an error. The response then repeats the
+    /// assignment.
     pub is_full: bool,
     pub settings: MemberSettings,
 }
 
-/// A regular expression and its matches. The caller resolves it, because that takes the client's
-/// permissions and too much time for the coordinator's task.
+/// A subscribed regular expression and the topics that match it. The caller does the matching,
+/// because it needs the client's permissions and takes too long for the coordinator's task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pattern {
     /// The expression; empty to end the subscription.
     pub regex: String,
     /// The matching topics that the client may describe.
     pub matches: Arc<BTreeSet<String>>,
-    /// The index of the metadata that was searched.
+    /// The index of the metadata image in which the topics were matched.
     pub metadata_index: u64,
 }
 
@@ -65,18 +67,19 @@ pub struct Subscription {
     pub assignor: Option<Assignor>,
 }
 
-/// The heartbeat of a member that subscribes to topics: ConsumerGroupHeartbeat or ShareGroupHeartbeat.
+/// The heartbeat of a member that subscribes to topics: ConsumerGroupHeartbeat or
+/// ShareGroupHeartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicHeartbeat {
     pub member: MemberHeartbeat,
     pub subscription: Subscription,
 }
 
-/// What a successful heartbeat tells the member about its epoch and assignment.
+/// The member epoch and assignment in a successful heartbeat response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assigned {
     /// The member epoch, or the epoch of a request to leave.
     pub epoch: i32,
-    /// The units that the member may use; `None` if it knows them already.
+    /// The member's assignment, or `None` if the member already knows it.
     pub units: Option<Units>,
 }

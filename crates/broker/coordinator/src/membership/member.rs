@@ -1,4 +1,4 @@
-//! One member: what it declared, what it holds and when it expires.
+//! One member of a consumer, share or streams group: its profile, assignment and deadlines.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,13 +17,14 @@ use super::{
     unit::{Role, Unit, Units},
 };
 
-/// What a member declared about itself. Every heartbeat clones it, so large fields are shared.
+/// The settings and subscription that a member has sent. Every heartbeat clones the profile, so
+/// large fields are reference-counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Profile {
-    /// The `group.instance.id` of a static member. Fixed at the join.
+    /// The `group.instance.id` of a static member. It cannot change after the join.
     pub instance_id: Option<String>,
-    /// The process of a streams member. Fixed at the join.
+    /// The process id of a streams member. It cannot change after the join.
     pub process_id: Option<Arc<str>>,
     /// The member's `client.rack`.
     pub rack_id: Option<String>,
@@ -33,7 +34,7 @@ pub struct Profile {
     pub client_host: String,
     /// How long the member may go without a heartbeat.
     pub session_timeout_ms: u64,
-    /// How long the member may take to revoke units.
+    /// How long the member may take to revoke partitions or tasks.
     pub rebalance_timeout_ms: u64,
     pub topics: Arc<BTreeSet<String>>,
     /// The subscribed regular expression; empty for none.
@@ -61,31 +62,32 @@ impl Profile {
     }
 }
 
-/// What a downgrade needs to know about a classic member.
+/// The data of a classic member that is needed to downgrade its group to a classic group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClassicProfile {
     /// The client-side assignors with their subscriptions, in order of preference.
     pub protocols: Vec<(String, Bytes)>,
 }
 
-/// Units, each with the member epoch since which the member has held it (KIP-1251).
+/// Partitions or tasks, each with the member epoch in which it was assigned (KIP-1251).
 pub(super) type HeldUnits = BTreeMap<Unit, i32>;
 
 /// A member's epoch and current assignment.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Holding {
     pub(super) epoch: i32,
-    /// The epoch that the client had when `epoch` was issued. It still has it if responses are lost.
+    /// The epoch that the client had when `epoch` was issued. The client still uses it if that
+    /// response was lost.
     pub(super) previous_epoch: i32,
     pub(super) assigned: HeldUnits,
-    /// Units that the member was asked to give up and may still use.
+    /// The partitions or tasks that the member was asked to revoke and may still be using.
     pub(super) revoking: HeldUnits,
-    /// The assigned units that the member has not reported yet.
+    /// The assigned partitions or tasks that the member has not yet reported as owned.
     pub(super) unreported: Units,
 }
 
 impl Holding {
-    /// Waits for a report of all active units.
+    /// Marks all active partitions or tasks as not yet reported by the member.
     pub(super) fn expect_report(&mut self) {
         let active = self
             .assigned
@@ -95,22 +97,24 @@ impl Holding {
     }
 }
 
-/// A member of a consumer, share or streams group, with what it holds and what it is to hold.
+/// A member of a consumer, share or streams group, with its current and its target assignment.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
-    /// What the member declared about itself.
+    /// The member's settings and subscription.
     pub profile: Profile,
     /// The assignment towards which the member moves.
     pub target: Units,
     pub(super) holding: Holding,
-    /// The profile's share of the limit on a group's size.
+    /// The bytes that the profile counts towards the size limit of the group's profiles.
     pub(super) profile_bytes: usize,
     pub(super) session_deadline: MonotonicMs,
-    /// When the member must have reported or revoked its units or, if it is classic, have rejoined.
+    /// The deadline for the member to report or revoke its partitions or tasks or, for a classic
+    /// member, to rejoin.
     pub(super) rebalance_deadline: Option<MonotonicMs>,
-    /// Whether responses can omit the current assignment.
+    /// Whether the member knows its current assignment, so that responses can omit it.
     pub(super) knows_assignment: bool,
-    /// The metadata index at which this coordinator saw the regular expression resolved.
+    /// The metadata index at which the member's regular expression was last matched against the
+    /// topics. `None` after a coordinator change.
     pub(super) matched_at: Option<u64>,
 }
 
@@ -141,7 +145,8 @@ impl Member {
         self.holding.epoch
     }
 
-    /// Returns the units that the member may be using: those assigned and those being revoked.
+    /// Returns the partitions or tasks that the member may be using: those assigned and those being
+    /// revoked.
     pub fn held(&self) -> Units {
         self.assigned()
             .chain(self.holding.revoking.keys().copied())
@@ -161,7 +166,8 @@ impl Member {
     }
 
     pub(super) fn is_reconciled(&self, target_epoch: i32) -> bool {
-        // In the target epoch, the assignment is a subset of the target.
+        // In the target epoch, the assignment is a subset of the target assignment, so comparing
+        // their sizes is enough.
         self.holding.epoch == target_epoch
             && self.holding.revoking.is_empty()
             && self.holding.assigned.len() == self.target.len()

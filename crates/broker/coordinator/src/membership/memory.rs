@@ -1,4 +1,5 @@
-//! The memory of a group's members, assignments and topology (guarantee `tenant-fairness`).
+//! Estimates the memory of a group's members, assignments and topology (guarantee
+//! `tenant-fairness`).
 
 use crate::{
     GroupError,
@@ -7,14 +8,17 @@ use crate::{
 
 use super::{Member, Membership, Profile};
 
-/// A partition or task is in a target, an assignment, the unreported units, the claims and a record.
+/// The memory per partition or task. Each is held five times: in the target assignment, the current
+/// assignment, the unreported set, the locks and a committed record.
 const UNIT_BYTES: usize = 288;
-/// The first nodes of the maps of a group with members.
+/// The fixed memory of the maps of a group with members: the first B-tree node of each.
 const MAPS_BYTES: usize = 8 << 10;
-/// The first nodes of a member's sets of units, and its entries in the committed state.
+/// The fixed memory of a member: the first B-tree nodes of its assignments, and its entries in the
+/// committed state.
 const MEMBER_BYTES: usize = entry::<(String, Member)>() + 1_800;
 
-/// Returns the memory of a member without its units. Its texts count twice, for the record.
+/// Returns the memory of a member without its assignment. Its strings count twice, because the
+/// committed record holds a copy.
 pub(super) fn member_bytes(member_id: &str, profile: &Profile) -> usize {
     let protocols = profile
         .classic
@@ -44,12 +48,14 @@ pub(super) fn member_bytes(member_id: &str, profile: &Profile) -> usize {
 }
 
 impl Membership {
-    /// Takes constant time.
+    /// Returns the estimated memory of the members and their assignments, in constant time.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.bytes_with(self.members.len(), self.member_bytes, self.target_units)
     }
 
-    /// Each member has two records, whose keys repeat the group id.
+    /// Returns the group's memory if it had `members` members that take `member_bytes`, and
+    /// `targets` assigned partitions or tasks. Each member has two records with the group id as
+    /// key.
     pub(super) fn bytes_with(&self, members: usize, member_bytes: usize, targets: usize) -> usize {
         let streams = self.streams.topology_bytes + self.streams.description_bytes;
         if members == 0 {
@@ -60,12 +66,12 @@ impl Membership {
         MAPS_BYTES + streams + self.streams.input_bytes + member_bytes + keys + units * UNIT_BYTES
     }
 
-    /// Sets the limit for the request that is about to be served.
+    /// Sets the memory limit for the request that is about to be served.
     pub(crate) fn allow(&mut self, allowance: Allowance) {
         self.allowance = Some(allowance);
     }
 
-    /// Fails if the group would grow to `bytes`, and its owner's share does not allow that.
+    /// Fails if growing the group to `bytes` would exceed its owner's share of memory.
     pub(super) fn check_memory(&self, bytes: usize) -> Result<(), GroupError> {
         match &self.allowance {
             Some(allowance) if bytes > self.memory_bytes() => Ok(allowance.check(bytes)?),
@@ -73,7 +79,8 @@ impl Membership {
         }
     }
 
-    /// Fails if the targets may not have this many units.
+    /// Fails if target assignments with this many partitions or tasks would exceed the memory
+    /// limit.
     pub(super) fn check_units(&self, units: usize) -> Result<(), GroupError> {
         self.check_memory(self.bytes_with(self.members.len(), self.member_bytes, units))
     }

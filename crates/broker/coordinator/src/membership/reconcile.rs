@@ -1,9 +1,11 @@
-//! The last step of a heartbeat. A member first revokes what is not in its target. Then it enters
-//! the target epoch and receives each new unit as soon as its holder has released it.
+//! The last step of a heartbeat: reconciliation. A member first revokes the partitions or tasks
+//! that are not in its target assignment. Then it enters the target epoch, and receives each new
+//! partition or task as soon as the previous holder has released it.
 //!
-//! A client starts on a unit before it reports it, and repeats its old report after an error. So a
-//! member is asked to revoke a unit only after it has reported it: from then on, a report without
-//! the unit proves the revocation (guarantee `one-owner-per-partition`).
+//! A client starts using a partition before it reports it as owned, and repeats its old report
+//! after an error. So a member is asked to revoke a partition only after it has reported it. From
+//! then on, a report without the partition proves the revocation (guarantee
+//! `one-owner-per-partition`).
 
 use std::collections::BTreeSet;
 
@@ -15,8 +17,9 @@ use super::{
 };
 
 impl Membership {
-    /// Starts to revoke the partitions of topics that are deleted or no longer subscribed, without
-    /// waiting for a new target, or for a report that the client may be unable to make.
+    /// Starts to revoke the partitions of topics that are deleted or no longer subscribed. It waits
+    /// neither for a new target assignment nor for the client to report those partitions, which the
+    /// client may be unable to do.
     pub(crate) fn revoke_unsubscribed(&mut self, now: Now, member_id: &str, topics: &dyn Topics) {
         let member = self.members.get_mut(member_id);
         let Some(member) = member.filter(|member| !member.is_reconciled(self.header.epoch)) else {
@@ -34,7 +37,7 @@ impl Membership {
         }
     }
 
-    /// Moves an admitted member towards its target and returns its response.
+    /// Moves an admitted member towards its target assignment, and returns its response.
     pub(crate) fn reconcile(
         &mut self,
         now: Now,
@@ -68,8 +71,8 @@ impl Membership {
                 .insert(MembershipKey::Assignment(beat.member_id.clone()));
         }
         let is_known = member.knows_assignment && !beat.is_full && beat.epoch != JOIN_EPOCH;
-        // A consumer gets its assignment until it reports it: after a timeout, librdkafka may not ask
-        // for the response that it lost.
+        // Keep sending a consumer its assignment until it reports that assignment. After a timeout,
+        // librdkafka may not ask again for the response that it lost.
         member.knows_assignment |= self.header.group_type != GroupType::Consumer;
         let assigned = Assigned {
             epoch: member.epoch(),
@@ -82,7 +85,8 @@ impl Membership {
 }
 
 impl Member {
-    /// Notes the units that the heartbeat reports, and returns whether it reports the last new one.
+    /// Records which partitions or tasks the heartbeat reports as owned. Returns `true` if it
+    /// reports the last ones that were still unreported.
     fn on_report(&mut self, beat: &MemberHeartbeat) -> bool {
         let unreported = &mut self.holding.unreported;
         let Some(owned) = beat.owned.as_ref().filter(|_| !unreported.is_empty()) else {
@@ -95,7 +99,8 @@ impl Member {
         unreported.is_empty()
     }
 
-    /// Returns whether the member's epoch or units changed.
+    /// Revokes and assigns partitions or tasks to move the member towards its target assignment.
+    /// Returns whether its epoch or assignment changed.
     fn advance(
         &mut self,
         now: Now,
@@ -107,7 +112,8 @@ impl Member {
             return false;
         }
         let mut changed = !self.holding.revoking.is_empty() && self.finish_revocation(claims);
-        // A join, as every request of a classic member, lists all that the member uses.
+        // Do not revoke what the member has not reported yet. A join is exempt, because it lists
+        // everything that the member uses, as does every request of a classic member.
         if beat.epoch != JOIN_EPOCH && !self.holding.unreported.is_subset(&self.target) {
             self.start_rebalance(now);
             return changed;
@@ -137,7 +143,7 @@ impl Member {
         changed
     }
 
-    /// Returns whether the heartbeat shows that the member uses none of the units being revoked.
+    /// Returns whether the heartbeat shows that the member has given up everything it must revoke.
     fn has_revoked(&self, beat: &MemberHeartbeat) -> bool {
         let revoking = self.holding.revoking.keys();
         revoking
@@ -149,7 +155,8 @@ impl Member {
             })
     }
 
-    /// Asks the member to revoke the matching units, and returns whether it had any.
+    /// Asks the member to revoke the partitions or tasks for which `is_lost` holds. Returns whether
+    /// there were any.
     fn start_revocation(&mut self, is_lost: impl Fn(&Unit) -> bool) -> bool {
         let holding = &mut self.holding;
         let before = holding.revoking.len();
@@ -162,7 +169,7 @@ impl Member {
         has_lost
     }
 
-    /// Releases the units being revoked, and returns whether there were any.
+    /// Releases the partitions or tasks that were being revoked. Returns whether there were any.
     pub(super) fn finish_revocation(&mut self, claims: &mut Claims) -> bool {
         self.rebalance_deadline = None;
         let revoked = std::mem::take(&mut self.holding.revoking);

@@ -1,6 +1,6 @@
 //! The values of a group's records, as MessagePack with field names (ADR 25).
 //!
-//! Any mix of older and newer records loads, because a write may be committed in part.
+//! Loading accepts any mix of older and newer records, because a write may be partly committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub(super) const MEMBER_ID_BYTES_MAX: usize = 1_024;
 /// Upper bound on the framing of a batch with one record.
 const FRAMING_BYTES: usize = 256;
 
-/// The units of one role and source, as (partition, epoch) pairs.
+/// The assigned partitions of one role and one topic or subtopology, as (partition, epoch) pairs.
 type Run = (Role, Uuid, Vec<(i32, i32)>);
 
 #[derive(Serialize, Deserialize)]
@@ -29,12 +29,14 @@ struct AssignmentValue {
     previous_epoch: i32,
     assigned: Vec<Run>,
     revoking: Vec<Run>,
-    /// Whether the member still owes a report. That report covers all of its units.
+    /// Whether the member has yet to report part of its assignment. After a load, it must report
+    /// all of it.
     is_unreported: bool,
 }
 
 impl Membership {
-    /// Restores a group from its records and restarts the sessions. Returns `None` without a header.
+    /// Restores a group from its records and restarts the sessions. Returns `None` without a
+    /// header.
     pub(crate) fn load(
         now: Now,
         group_id: &str,
@@ -60,7 +62,8 @@ impl Membership {
                 Member::restore(now, profile, charge(value.len()), holding),
             ))
         }));
-        // Where two members conflict, the newer one never received its response.
+        // Load the members with older epochs first, so that they win any conflict. A conflict means
+        // that the newer member's write was incomplete, so it never received its response.
         members.sort_by_key(|(_, member)| member.epoch());
         let mut repairs: BTreeSet<MembershipKey> = records.keys().cloned().collect();
         for (member_id, member) in members {
@@ -123,7 +126,8 @@ impl Membership {
         self.value_bytes_max = value_bytes_max(group_id, rules);
     }
 
-    /// Returns the encoded size of a value. A value that no batch can hold must not enter the state.
+    /// Returns the encoded size of a value. Fails if it is too large for a batch, because it could
+    /// then never be written.
     pub(super) fn check_size(&self, value: &impl Serialize) -> Result<usize, GroupError> {
         Some(encode(value).len())
             .filter(|bytes| *bytes <= self.value_bytes_max)

@@ -53,12 +53,12 @@ pub struct StreamsRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamsAssigned {
     pub assigned: Assigned,
-    /// The conditions that hold for the group.
+    /// The conditions that currently apply to the group, such as missing source topics.
     pub statuses: Vec<Status>,
     pub topology: Arc<Topology>,
     /// The partition counts with which the caller creates missing internal topics.
     pub layout: Arc<Layout>,
-    /// The partitions of all instances.
+    /// The partitions of each application instance, for interactive queries.
     pub endpoints: Arc<Endpoints>,
     /// The member's `client.tag.*` configs.
     pub client_tags: Arc<BTreeMap<String, String>>,
@@ -66,11 +66,13 @@ pub struct StreamsAssigned {
     pub needs_description: bool,
 }
 
-/// The state of a streams group that is not stored. A heartbeat rebuilds it after a failover.
+/// The state of a streams group that is not written to the log. A heartbeat rebuilds it after a
+/// failover.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StreamsState {
     pub(super) layout: Arc<Layout>,
-    /// `None` after a change of members, assignments or topics.
+    /// A cache of each instance's partitions. `None` after a change of members, assignments or
+    /// topics.
     pub(super) endpoints: Option<Arc<Endpoints>>,
     pub(super) topology_bytes: usize,
     /// An upper bound on the memory of `endpoints`.
@@ -110,7 +112,8 @@ impl Membership {
             self.streams.endpoints = None;
         } else if let (Some(owned), Some(member)) = (&beat.owned, self.members.get(&beat.member_id))
         {
-            // A member that reports other tasks may have missed a response.
+            // Repeat the assignment if the member reports different tasks: it may have missed a
+            // response.
             assigned.units = Some(member.assigned().collect()).filter(|units| units != owned);
         }
         let member = self.members.get(&beat.member_id);
@@ -137,7 +140,8 @@ impl Membership {
         if beat.epoch == JOIN_EPOCH {
             return Ok(Some(Units::new()));
         }
-        // A removed member may have an earlier topology, and must learn that it was removed.
+        // Ignore the tasks of an unknown member. They may belong to an earlier topology, and the
+        // member must get UNKNOWN_MEMBER_ID instead of an error about its tasks.
         let is_member = beat.epoch > JOIN_EPOCH && self.members.contains_key(&beat.member_id);
         let Some(tasks) = request.tasks.as_ref().filter(|_| is_member) else {
             return Ok(None);
@@ -189,7 +193,8 @@ impl Membership {
             self.header.topology = request.topology.clone().unwrap_or_default();
             self.streams.topology_bytes = topology_bytes(&self.header.topology);
             self.streams.delayed_until = now.monotonic.plus_ms(request.initial_delay_ms);
-            // The application may have changed, even if its topics have not.
+            // Ask for the description again: the application may have changed even if its topics
+            // have not.
             self.streams.description = None;
             self.streams.description_bytes = 0;
             self.streams.request_description_at = now.monotonic;
@@ -232,7 +237,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Checks that a layout's tasks fit before the assignor spends time on them.
+    /// Checks that a layout's tasks fit into the memory limit, before the assignor spends time on
+    /// them.
     fn reserve_tasks(&mut self, layout: &Layout) -> Result<(), GroupError> {
         let topology = &self.header.topology;
         let usable = |count: Option<i32>| {
@@ -291,7 +297,7 @@ impl Membership {
     }
 }
 
-/// Returns the memory of a topology, of its record and of the layout that follows from it.
+/// Returns the estimated memory of a topology, including its record and its partition counts.
 pub(super) fn topology_bytes(topology: &Topology) -> usize {
     let subtopologies = topology.subtopologies.iter().map(|sub| {
         let internal = sub.changelogs.iter().chain(&sub.repartition_sources);

@@ -1,4 +1,5 @@
-//! The units of work that a group distributes, and the rule for who may hold one.
+//! The *units* that a group assigns (partitions or streams tasks), and the locks that decide which
+//! members may hold a unit at the same time.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -6,14 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use ottla_types::TopicId;
 
-/// How a member holds a unit of work, which decides who else may hold it at the same time.
+/// How a member holds a partition or task, which decides who else may hold it at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
-    /// As its only owner.
+    /// The member is the only owner of the partition or active task.
     Active,
-    /// As a standby task. A process holds a task at most once, in either role.
+    /// The member runs a standby task. A process holds a task at most once, as active or standby.
     Standby,
-    /// Together with any other members; nothing waits for its revocation.
+    /// The member shares the partition with any other members (share groups). Nothing waits for its
+    /// revocation.
     Shared,
 }
 
@@ -49,13 +51,14 @@ impl Unit {
     }
 }
 
-/// An assignment.
+/// An assignment: a set of partitions or tasks.
 pub type Units = BTreeSet<Unit>;
 
-/// The process of a streams member; `None` for other members.
+/// The process id of a streams member; `None` for other members.
 type Process = Option<Arc<str>>;
 
-/// Locks on (source, partition), each within one process or, with `None`, within the group.
+/// The locks on held partitions or tasks, as (source, partition, scope). The scope is a process id
+/// for a lock within one streams process, or `None` for a lock within the whole group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Claims(BTreeSet<(u128, i32, Process)>);
 
@@ -68,7 +71,7 @@ impl Claims {
         locks(unit, process).all(|lock| !self.0.contains(&lock))
     }
 
-    /// Takes the unit's locks, or returns false if one is taken.
+    /// Takes the locks on a partition or task. Returns `false` if any of them is already held.
     pub(super) fn acquire(&mut self, unit: Unit, process: &Process) -> bool {
         let is_free = self.is_free(unit, process);
         if is_free {

@@ -12,7 +12,8 @@ use crate::codec::{
 
 const NEWEST: i16 = 4;
 const TAG_TOPIC_ID: u32 = 0;
-/// An Ottla extension without a value. Kafka's tools skip it.
+/// A tagged field of Ottla that marks an offset written by a mirror. It has no value, and Kafka's
+/// tools skip it.
 const TAG_IS_MIRRORED: u32 = 10_000;
 
 /// The value of an offset commit record in `__consumer_offsets`.
@@ -29,7 +30,7 @@ pub struct OffsetCommitValue {
     /// The id of the consumed topic (guarantee `epoch-fencing`); not stored if `expire_timestamp`
     /// is set.
     pub topic_id: Option<TopicId>,
-    /// Whether a mirror wrote it, and not a client of this cluster.
+    /// Whether the offset was copied by a mirror instead of committed by a client of this cluster.
     pub is_mirrored: bool,
 }
 

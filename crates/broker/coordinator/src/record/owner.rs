@@ -6,12 +6,12 @@ use ottla_budget::Tenant;
 
 use crate::codec::{DecodeError, EncodeError, ReadOwned, Reader, put_bytes};
 
-/// Who is charged for a group (guarantee `tenant-fairness`).
+/// The tenant that is charged for a group's memory (guarantee `tenant-fairness`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupOwner {
     /// A principal, or the address of an anonymous client.
     pub tenant: Tenant,
-    /// About how much memory the members take on the leader.
+    /// The approximate memory of the group's members on the leader.
     pub member_bytes: usize,
 }
 
@@ -24,7 +24,7 @@ impl GroupOwner {
         Ok(out)
     }
 
-    /// Later versions may append fields.
+    /// Decodes the value. Trailing bytes are ignored, so that later versions can append fields.
     pub(super) fn decode(bytes: &[u8]) -> Result<GroupOwner, DecodeError> {
         let mut reader = Reader::new(bytes, false);
         reader.buf.try_get_i16()?;

@@ -187,7 +187,7 @@ fn golden_records_of_ottlas_own_types() {
 }
 
 #[test]
-fn keys_of_other_kinds_of_groups_are_skipped() {
+fn records_with_an_unknown_key_type_are_skipped() {
     assert_eq!(
         OffsetsRecord::decode(&hex("0003000167"), Some(&[0, 0])),
         Ok(None)

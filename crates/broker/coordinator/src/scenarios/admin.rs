@@ -105,7 +105,7 @@ fn only_an_empty_group_is_deleted_with_all_its_offsets() {
 }
 
 #[test]
-fn offsets_that_no_member_needs_can_be_deleted() {
+fn only_offsets_of_unsubscribed_topics_can_be_deleted() {
     let mut world = World::new();
     assert_eq!(
         delete_offset(&mut world, "t"),

@@ -23,7 +23,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn targets_are_complete_balanced_sticky_and_repeatable(
+    fn target_assignments_are_complete_balanced_sticky_and_repeatable(
         (group_type, assignor) in prop::sample::select(vec![
             (GroupType::Consumer, Assignor::Uniform),
             (GroupType::Consumer, Assignor::Range),

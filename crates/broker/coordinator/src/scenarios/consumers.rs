@@ -81,7 +81,7 @@ impl World {
 }
 
 #[test]
-fn a_failover_of_a_stable_group_changes_and_writes_nothing() {
+fn a_coordinator_failover_of_a_stable_group_changes_and_writes_nothing() {
     let mut world = World::new();
     let (a, b) = world.handover();
     let a = world.beat("a", &a);
@@ -97,7 +97,7 @@ fn a_failover_of_a_stable_group_changes_and_writes_nothing() {
 }
 
 #[test]
-fn a_release_whose_write_failed_is_stored_before_the_next_owner_is_told() {
+fn a_revocation_whose_write_failed_is_stored_before_the_partition_is_reassigned() {
     let mut world = World::new();
     let (a, b) = world.handover();
     world.auto_commit = false;
@@ -111,7 +111,7 @@ fn a_release_whose_write_failed_is_stored_before_the_next_owner_is_told() {
 }
 
 #[test]
-fn a_member_that_heartbeats_but_does_not_revoke_is_removed() {
+fn a_member_that_heartbeats_but_does_not_revoke_its_partitions_is_removed() {
     let mut world = World::new();
     let a = world.beat("a", &NEW);
     let b = world.beat("b", &NEW);
@@ -124,7 +124,7 @@ fn a_member_that_heartbeats_but_does_not_revoke_is_removed() {
 }
 
 #[test]
-fn several_lost_responses_do_not_fence_a_member() {
+fn several_lost_heartbeat_responses_do_not_fence_a_member() {
     let mut world = World::new();
     let a = world.beat("a", &NEW);
     for (other, epoch) in ["b", "c", "d"].into_iter().zip(3..) {
@@ -135,7 +135,7 @@ fn several_lost_responses_do_not_fence_a_member() {
 
 /// KAFKA-19862 and KAFKA-17306: compaction hides records from a coordinator that is loading.
 #[test]
-fn a_log_without_any_one_record_loads_with_one_owner_per_partition() {
+fn a_log_with_any_single_record_missing_loads_with_one_owner_per_partition() {
     let mut world = World::new();
     let (a, b) = world.handover();
     world.beat("a", &a);
@@ -161,7 +161,7 @@ fn a_log_without_any_one_record_loads_with_one_owner_per_partition() {
 }
 
 #[test]
-fn a_pattern_is_resolved_again_after_a_metadata_change() {
+fn a_subscription_regex_is_resolved_again_after_a_metadata_change() {
     let mut world = World::new();
     let mut join = beat("a", 0, &NEW.1, &[]);
     join.subscription.pattern = Some(Pattern {
@@ -236,7 +236,7 @@ fn sync_group_renews_the_session_of_a_classic_member() {
 }
 
 #[test]
-fn a_member_that_heartbeats_but_does_not_report_is_removed() {
+fn a_member_that_heartbeats_but_never_reports_its_assignment_is_removed() {
     let mut world = World::new();
     let (epoch, _) = world.beat("a", &NEW);
     let b = world.beat("b", &NEW);
@@ -249,7 +249,7 @@ fn a_member_that_heartbeats_but_does_not_report_is_removed() {
 }
 
 #[test]
-fn a_report_from_before_an_assignment_does_not_revoke_it_after_a_failover() {
+fn a_stale_report_of_owned_partitions_is_not_taken_for_a_revocation_after_a_failover() {
     let mut world = World::new();
     let a = world.beat("a", &NEW);
     let b = world.beat("b", &NEW);
@@ -262,7 +262,7 @@ fn a_report_from_before_an_assignment_does_not_revoke_it_after_a_failover() {
 }
 
 #[test]
-fn a_delayed_join_does_not_ask_for_another_report() {
+fn a_delayed_duplicate_join_does_not_make_a_member_report_its_assignment_again() {
     let mut world = World::new();
     let a = world.beat("a", &NEW);
     world.beat("a", &a);
@@ -274,7 +274,7 @@ fn a_delayed_join_does_not_ask_for_another_report() {
 }
 
 #[test]
-fn generations_continue_after_the_id_was_a_consumer_group() {
+fn classic_generations_keep_increasing_after_the_group_was_a_consumer_group() {
     let mut world = World::new();
     let first = world.stable(&["a"]).remove(0);
     let leave = LeaveRequest {

@@ -26,7 +26,7 @@ fn delete(world: &mut World) -> Reply {
 }
 
 #[test]
-fn a_group_whose_first_commit_is_stored_late_can_be_seen_and_deleted() {
+fn a_group_whose_failed_first_offset_commit_is_stored_late_can_be_described_and_deleted() {
     let mut world = World::new();
     let late = fail_commit(&mut world, "t", 1);
     assert!(world.coordinator.describe(GROUP).is_err());
@@ -39,7 +39,7 @@ fn a_group_whose_first_commit_is_stored_late_can_be_seen_and_deleted() {
 }
 
 #[test]
-fn a_commit_that_is_stored_late_does_not_bring_a_deleted_group_back() {
+fn a_failed_offset_commit_that_is_stored_late_does_not_revive_a_deleted_group() {
     let mut world = World::new();
     world.commit(&commit_request(None, "t", 1));
     let late = fail_commit(&mut world, "u", 1);

@@ -1,4 +1,5 @@
-//! Tenants at their share of the coordinator's memory (guarantee `tenant-fairness`).
+//! Tests of tenants that have used their share of the coordinator's memory (guarantee
+//! `tenant-fairness`).
 
 use std::sync::Arc;
 
@@ -42,7 +43,8 @@ impl World {
         self.committed(token).map(drop)
     }
 
-    /// Repeats `create` with new group ids until it is over the limit, and returns their number.
+    /// Calls `create` with new group ids until it fails with `OverLimit`. Returns the number of
+    /// groups created.
     fn fill(&mut self, create: impl Fn(&mut World, String) -> Result<(), GroupError>) -> usize {
         let refused = (0..1_000).find(|_| {
             let group_id = format!("group-{:04}", self.request_count);
@@ -53,7 +55,7 @@ impl World {
 }
 
 #[test]
-fn a_tenant_that_stored_its_share_keeps_working_and_leaves_room() {
+fn a_tenant_at_its_memory_limit_can_use_its_groups_and_leaves_memory_for_others() {
     let mut world = limited();
     let fill = |world: &mut World| world.fill(|world, id| world.commit_to(&id, "t"));
     world.commit_to(GROUP, "t").unwrap();
@@ -82,7 +84,7 @@ fn a_tenant_that_stored_its_share_keeps_working_and_leaves_room() {
 }
 
 #[test]
-fn a_commit_at_the_limit_loses_only_the_offsets_that_grow() {
+fn an_offset_commit_at_the_memory_limit_fails_only_for_offsets_that_need_more_memory() {
     let mut world = limited();
     world.commit_to(GROUP, "t").unwrap();
     world.budget = StateBudget::new(["stored", "active"], 1_000);
@@ -97,7 +99,7 @@ fn a_commit_at_the_limit_loses_only_the_offsets_that_grow() {
 }
 
 #[test]
-fn state_without_an_owner_loads_beyond_the_limit() {
+fn stored_groups_without_an_owner_are_loaded_even_beyond_the_memory_limit() {
     let mut world = World::new();
     for number in 0..1_000 {
         world.commit_to(&number.to_string(), "t").unwrap();
@@ -111,7 +113,7 @@ fn state_without_an_owner_loads_beyond_the_limit() {
 }
 
 #[test]
-fn writes_in_flight_count() {
+fn offset_commits_in_flight_count_against_the_memory_limit() {
     let mut world = limited();
     world.auto_commit = false;
     let mut request = commit_request(None, "t", 1);
@@ -122,7 +124,7 @@ fn writes_in_flight_count() {
 }
 
 #[test]
-fn members_are_charged_on_standbys_too() {
+fn the_memory_of_members_is_charged_on_standby_coordinators_too() {
     let mut world = limited();
     let join = |world: &mut World, group_id: String| {
         let mut request = beat("m", 0, &Units::new(), &["t", "u"]);
@@ -142,7 +144,7 @@ fn members_are_charged_on_standbys_too() {
 }
 
 #[test]
-fn pending_member_ids_are_charged() {
+fn pending_member_ids_count_against_the_memory_limit() {
     let mut world = limited();
     let ask = |world: &mut World, group_id: String| {
         let token = world.join(&JoinRequest {
@@ -157,7 +159,7 @@ fn pending_member_ids_are_charged() {
 }
 
 #[test]
-fn pending_offsets_are_charged_until_their_marker() {
+fn transactional_offsets_count_against_the_memory_limit_until_their_marker() {
     let mut world = limited();
     world.commit_to(GROUP, "t").unwrap();
     let before = world.used();
@@ -174,7 +176,7 @@ fn pending_offsets_are_charged_until_their_marker() {
 }
 
 #[test]
-fn share_partitions_are_charged() {
+fn share_partitions_count_against_the_memory_limit() {
     let mut world = limited();
     let topic_id = world.topics.0["t"];
     let mut alter = |count| {
@@ -200,7 +202,7 @@ fn share_partitions_are_charged() {
 }
 
 #[test]
-fn streams_tasks_are_charged_before_they_are_assigned() {
+fn streams_tasks_are_checked_against_the_memory_limit_before_they_are_assigned() {
     let topology = |topics: &[String]| {
         let subtopologies = topics.iter().enumerate().map(|(at, topic)| Subtopology {
             id: format!("{at:03}"),

@@ -39,7 +39,7 @@ fn two_new_members_form_the_first_generation_after_the_initial_delay() {
 }
 
 #[test]
-fn the_initial_delay_is_capped_by_the_rebalance_timeout() {
+fn the_initial_rebalance_delay_is_capped_by_the_rebalance_timeout() {
     let mut world = World::new();
     let (_, first) = world.new_member("m0");
     for at in 1..30 {
@@ -50,7 +50,7 @@ fn the_initial_delay_is_capped_by_the_rebalance_timeout() {
 }
 
 #[test]
-fn a_pending_id_expires_after_the_session_timeout() {
+fn a_pending_member_id_expires_after_the_session_timeout() {
     let mut world = World::new();
     let token = world.join(&join_request("a"));
     let Err(GroupError::MemberIdRequired { member_id }) = world.joined(token) else {
@@ -66,7 +66,7 @@ fn a_pending_id_expires_after_the_session_timeout() {
 }
 
 #[test]
-fn clients_before_version_4_are_admitted_immediately() {
+fn join_group_before_version_4_admits_a_member_without_a_member_id() {
     let mut world = World::new();
     let request = JoinRequest {
         member_id_required: false,
@@ -246,7 +246,7 @@ fn session_expiry_removes_the_member_and_starts_a_rebalance() {
 }
 
 #[test]
-fn members_that_never_sync_are_removed() {
+fn members_that_never_send_sync_group_are_removed() {
     let mut world = World::new();
     let tokens = ["a", "b"].map(|id| world.new_member(id).1);
     world.advance(2 * DELAY_MS);
@@ -274,7 +274,10 @@ fn join_responses_wait_for_the_generation_record() {
     let (_, a) = world.new_member("a");
     world.advance(DELAY_MS);
     assert_eq!(world.appends.len(), 1);
-    assert!(!world.replies.contains_key(&a), "one-owner-per-partition");
+    assert!(
+        !world.replies.contains_key(&a),
+        "the generation is not committed yet"
+    );
     world.finish_append(AppendOutcome::Unknown);
     world.settle();
     assert_eq!(world.joined(a), Err(GroupError::CoordinatorNotAvailable));
@@ -419,7 +422,7 @@ fn losing_the_leadership_fails_all_waiting_requests() {
 }
 
 #[test]
-fn a_stall_of_the_process_ends_no_session() {
+fn a_process_stall_expires_no_member_session() {
     let mut world = World::new();
     let joined = world.stable(&["a"]);
     world.now.monotonic = world.now.monotonic.plus_ms(5 * SESSION_MS);
@@ -429,7 +432,7 @@ fn a_stall_of_the_process_ends_no_session() {
 }
 
 #[test]
-fn leaving_with_a_pending_id_starts_no_rebalance() {
+fn leaving_with_a_pending_member_id_starts_no_rebalance() {
     let mut world = World::new();
     let joined = world.stable(&["a"]);
     let token = world.join(&join_request("b"));

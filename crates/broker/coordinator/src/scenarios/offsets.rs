@@ -21,7 +21,7 @@ fn an_offset_is_acknowledged_and_visible_only_once_committed() {
     let token = world.commit(&commit_request(None, "t", 7));
     assert!(
         !world.replies.contains_key(&token),
-        "committed-offsets-survive"
+        "the offset is not committed yet"
     );
     assert_eq!(world.offset("t"), None);
     world.finish_append(AppendOutcome::Committed);
@@ -37,11 +37,11 @@ fn an_offset_is_acknowledged_and_visible_only_once_committed() {
     );
     assert_eq!(world.offset("t"), Some(7));
     world.fail_over();
-    assert_eq!(world.offset("t"), Some(7), "committed-offsets-survive");
+    assert_eq!(world.offset("t"), Some(7), "after the failover");
 }
 
 #[test]
-fn a_commit_below_one_that_is_still_being_written_is_reported() {
+fn a_commit_below_an_offset_still_being_written_is_reported_as_a_rewind() {
     let mut world = World::new();
     let joined = world.stable(&["a"]);
     world.coordinator.set_caller(Some(Tenant::named("alice")));
@@ -130,7 +130,7 @@ fn each_partition_of_a_commit_has_its_own_result() {
 }
 
 #[test]
-fn all_offsets_of_a_group_are_fetched_and_none_of_an_unknown_one() {
+fn offset_fetch_without_topics_returns_all_offsets_and_none_for_an_unknown_group() {
     let mut world = World::new();
     world.commit(&commit_request(None, "t", 1));
     world.commit(&commit_request(None, "u", 2));
@@ -158,7 +158,7 @@ fn a_recreated_topic_does_not_inherit_offsets() {
     world.commit(&commit_request(None, "t", 1));
     world.commit(&commit_request(None, "u", 2));
     world.topics.create("t");
-    assert_eq!(world.offset("t"), None, "epoch-fencing");
+    assert_eq!(world.offset("t"), None, "the topic has a new id");
     let coordinator = &mut world.coordinator;
     let topics = &world.topics;
     coordinator.on_topics_changed(topics);
@@ -269,7 +269,7 @@ fn transactional_offsets_take_effect_at_the_commit_marker() {
     world
         .coordinator
         .apply_transactional(world.now, ProducerId(1), record.clone());
-    assert!(fetch(&world).unstable, "atomic-transactions");
+    assert!(fetch(&world).unstable, "the transaction is still open");
     world
         .coordinator
         .end_transaction(world.now, ProducerId(1), false);

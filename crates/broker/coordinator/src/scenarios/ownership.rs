@@ -47,9 +47,10 @@ struct Client {
     owned: Units,
     /// What heartbeats report: `owned` as of the last completed reconciliation.
     reconciled: Units,
-    /// No timeout allows the coordinator to take `owned` away before this time.
+    /// Until this time, no timeout allows the coordinator to reassign the partitions in `owned`.
     lease: MonotonicMs,
-    /// The request in flight, the lease that it can earn and the partitions that it reported.
+    /// The request in flight: its token, the `lease` if it succeeds, and the partitions that it
+    /// reported as owned.
     request: Option<(ReplyToken, MonotonicMs, Units)>,
 }
 
@@ -161,7 +162,8 @@ fn apply(step: &Step, world: &mut World, clients: &mut [Client]) {
         Step::LoseResponse(client) => clients[client].request = None,
         Step::Revoke(client) => {
             let client = &mut clients[client];
-            (client.owned, client.reconciled) = (client.assigned.clone(), client.assigned.clone());
+            client.owned = client.assigned.clone();
+            client.reconciled = client.assigned.clone();
         }
         Step::Restart {
             client,

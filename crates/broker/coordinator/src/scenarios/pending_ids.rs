@@ -17,7 +17,7 @@ fn send(world: &mut World, group_id: String) -> String {
 }
 
 #[test]
-fn a_pending_id_expires_within_a_minute_regardless_of_session_timeout() {
+fn a_pending_member_id_expires_within_a_minute_regardless_of_session_timeout() {
     let mut world = World::new();
     send(&mut world, GROUP.to_owned());
     world.advance(59_999);
@@ -28,7 +28,7 @@ fn a_pending_id_expires_within_a_minute_regardless_of_session_timeout() {
 }
 
 #[test]
-fn pending_ids_are_bounded_and_evicted_oldest_first() {
+fn pending_member_ids_are_bounded_and_evicted_oldest_first() {
     let mut world = World::new();
     let first = send(&mut world, GROUP.to_owned());
     world.advance(1);
@@ -44,7 +44,7 @@ fn pending_ids_are_bounded_and_evicted_oldest_first() {
 }
 
 #[test]
-fn ids_in_groups_with_long_names_do_not_fill_the_memory() {
+fn pending_member_ids_in_groups_with_long_names_stay_within_the_memory_limit() {
     let mut world = World::new();
     world.budget = crate::StateBudget::new(["stored", "active"], 32 << 20);
     world.fail_over();

@@ -118,7 +118,7 @@ impl Checked {
                     let result = self.heartbeat(*client, &joined);
                     assert!(
                         result.is_err() || joined.generation >= newest,
-                        "one-owner-per-partition"
+                        "a heartbeat of an old generation succeeded"
                     );
                 }
             }
@@ -227,7 +227,7 @@ impl Checked {
             assert_eq!(
                 self.world.appends.len(),
                 appends,
-                "one-owner-per-partition: an old generation moved offsets"
+                "an old generation moved offsets"
             );
         }
         self.commits.insert(token, self.next_offset);
@@ -274,13 +274,13 @@ impl Checked {
         let offset = self.world.offset("t").unwrap_or(0);
         assert!(
             offset >= self.acked_offset,
-            "committed-offsets-survive: {offset} after an ack of {}",
+            "the offset is {offset} after an ack of {}",
             self.acked_offset
         );
         if let Some(group) = self.world.coordinator.live_group(GROUP) {
             let group = group.classic().unwrap();
             if group.state() == ClassicState::Stable {
-                assert_eq!(group.waiting(), [], "a request is parked in a stable group");
+                assert_eq!(group.waiting(), [], "a request waits in a stable group");
             }
             let members = group.describe(GROUP).members.len();
             if matches!(group.state(), ClassicState::Empty | ClassicState::Dead) {
@@ -316,7 +316,7 @@ impl Checked {
                         .joined
                         .as_ref()
                         .is_none_or(|last| last.generation <= joined.generation),
-                    "one-owner-per-partition: generations rise"
+                    "the client's generation went back"
                 );
                 client.member_id = Some(joined.member_id.clone());
                 if client
@@ -362,7 +362,7 @@ impl Checked {
         let members = last.map(|value| value.members.clone()).unwrap_or_default();
         assert!(
             members.iter().any(|member| member.assignment == assignment),
-            "one-owner-per-partition: {assignment:?} of generation {generation} is not stored: {members:?}"
+            "{assignment:?} of generation {generation} is not stored: {members:?}"
         );
     }
 
@@ -373,7 +373,7 @@ impl Checked {
         self.world.settle();
         self.check();
         let mut waited = 0;
-        // A dead client's parked JoinGroup keeps its member in the group until the join timeout.
+        // A dead client's waiting JoinGroup keeps its member in the group until the join timeout.
         while waited < 5 * 60_000 + 2 * (REBALANCE_MS + SESSION_MS) {
             for client in 0..CLIENTS {
                 self.behave(client);
@@ -442,7 +442,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_history_keeps_the_invariants(ops in prop::collection::vec(op(), 1..150)) {
+    fn a_classic_group_keeps_its_invariants_and_stabilizes_after_random_operations(ops in prop::collection::vec(op(), 1..150)) {
         let mut checked = Checked::new();
         for op in &ops {
             checked.step(op);

@@ -1,5 +1,5 @@
-//! Offsets age across restarts, but not by an outage or a wrong clock alone (guarantee
-//! `no-early-expiry`).
+//! Tests that offsets age across restarts, but never expire because of an outage or a wrong clock
+//! alone (guarantee `no-early-expiry`).
 
 use super::{consumers::beat, world::*};
 use crate::{GenerationId, Units};
@@ -8,7 +8,8 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
 impl World {
-    /// Restarts after `outage_ms`, runs for `uptime_ms`, and returns whether the offset is left.
+    /// Restarts after `outage_ms`, runs for `uptime_ms`, and returns whether the offset still
+    /// exists.
     fn survives(&mut self, outage_ms: u64, uptime_ms: u64) -> bool {
         self.now.wall.0 += outage_ms.cast_signed();
         self.fail_over();
@@ -53,7 +54,7 @@ fn consumers_can_return_after_an_outage_longer_than_the_retention() {
 }
 
 #[test]
-fn an_unconfirmed_clock_expires_no_offset() {
+fn offsets_do_not_expire_by_a_clock_that_no_other_node_has_confirmed() {
     let [mut ahead, ..] = groups();
     ahead.now.uncertainty_ms = 30 * DAY_MS;
     assert!(ahead.survives(30 * DAY_MS, DAY_MS));

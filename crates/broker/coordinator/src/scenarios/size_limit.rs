@@ -31,7 +31,7 @@ fn join_with(world: &mut World, client_id: &str, protocols: usize, bytes: usize)
 }
 
 #[test]
-fn oversized_member_metadata_is_rejected_and_not_retained() {
+fn oversized_member_metadata_is_rejected_and_not_kept_in_memory() {
     let mut world = world();
     for (protocols, bytes) in [(1, 60_000_000), (1, 5_000), (3, 4_000), (1_000, 0)] {
         let token = join_with(&mut world, "a", protocols, bytes);
@@ -44,7 +44,7 @@ fn oversized_member_metadata_is_rejected_and_not_retained() {
 }
 
 #[test]
-fn a_member_that_does_not_fit_does_not_block_the_rebalance() {
+fn a_member_that_does_not_fit_in_the_group_record_does_not_block_the_rebalance() {
     let mut world = world();
     let stable = world.stable(&["a", "b"]);
     let new = ["c", "d", "e"].map(|client_id| join_with(&mut world, client_id, 1, 4_000));

@@ -27,7 +27,7 @@ fn static_group(world: &mut World, instances: &[&str]) -> Vec<Joined> {
 }
 
 #[test]
-fn a_restarted_follower_rejoins_without_a_rebalance() {
+fn a_restarted_static_member_rejoins_without_a_rebalance() {
     let mut world = World::new();
     let joined = static_group(&mut world, &["i1", "i2"]);
     world.auto_commit = false;
@@ -65,7 +65,7 @@ fn a_restarted_follower_rejoins_without_a_rebalance() {
 }
 
 #[test]
-fn a_restarted_leader_may_skip_the_assignment() {
+fn a_restarted_static_group_leader_is_told_to_skip_the_assignment() {
     let mut world = World::new();
     let joined = static_group(&mut world, &["i1", "i2"]);
     let token = world.join(&static_join("i1"));
@@ -86,7 +86,7 @@ fn a_restarted_leader_may_skip_the_assignment() {
 }
 
 #[test]
-fn a_changed_subscription_after_a_restart_starts_a_rebalance() {
+fn a_static_member_that_restarts_with_another_subscription_starts_a_rebalance() {
     let mut world = World::new();
     let joined = static_group(&mut world, &["i1", "i2"]);
     let changed = JoinRequest {
@@ -159,7 +159,7 @@ fn an_administrator_removes_a_static_member_by_its_instance() {
 }
 
 #[test]
-fn a_restart_during_a_rebalance_replaces_the_waiting_member() {
+fn a_static_member_that_restarts_during_a_rebalance_fences_its_waiting_join() {
     let mut world = World::new();
     let first = world.join(&static_join("i1"));
     let second = world.join(&static_join("i1"));

@@ -46,7 +46,7 @@ fn is_unstable(world: &World) -> bool {
 }
 
 #[test]
-fn a_deleted_topic_loses_its_offsets_beside_an_open_transaction() {
+fn offsets_of_a_deleted_topic_are_removed_while_the_group_has_an_open_transaction() {
     let mut world = World::new();
     world.commit(&commit_request(None, "u", 5));
     stage(&mut world, 1, 10);
@@ -59,7 +59,7 @@ fn a_deleted_topic_loses_its_offsets_beside_an_open_transaction() {
 }
 
 #[test]
-fn a_deleted_topic_loses_its_pending_offsets_unless_its_successor_has_one() {
+fn pending_offsets_of_a_deleted_topic_are_removed_unless_the_recreated_topic_has_one() {
     for newer in [None, Some(20)] {
         let mut world = World::new();
         stage(&mut world, 1, 10);
@@ -149,7 +149,7 @@ fn expiry_keeps_a_group_with_pending_offsets() {
 }
 
 #[test]
-fn membership_is_checked_only_if_the_request_names_a_member() {
+fn a_transactional_commit_is_checked_against_the_members_only_if_it_names_one() {
     let mut world = World::new();
     let instance = Some("i".to_owned());
     let token = world.join(&JoinRequest {

@@ -11,7 +11,8 @@ pub struct ShareRules {
     pub lock_duration_ms: u64,
     /// `share.delivery.count.limit`.
     pub delivery_limit: u8,
-    /// `share.partition.max.record.locks`: the window's size, counted from the start offset.
+    /// `share.partition.max.record.locks`: how many offsets from the start offset on may be in
+    /// flight.
     pub record_locks_max: i64,
     /// `share.renew.acknowledge.enable`.
     pub renew_enabled: bool,
@@ -44,7 +45,7 @@ pub type AckBatch = (Range<Offset>, AckType);
 pub struct LogBatch {
     /// The batch's offsets, including those removed by compaction.
     pub offsets: Range<Offset>,
-    /// False for an empty batch and, under `read_committed`, for an aborted one.
+    /// `false` for an empty batch and, under `read_committed`, for an aborted batch.
     pub is_deliverable: bool,
 }
 
@@ -55,7 +56,8 @@ pub struct AcquireLimit {
     pub records: i64,
     /// Whether the limit is exact (`record_limit`, KIP-1206) or rounded up to a batch boundary.
     pub is_exact: bool,
-    /// The length from which an acquired range ends with its batch (`BatchSize`).
+    /// The request's `BatchSize`. An acquired range that has reached this many offsets is not
+    /// extended by another record batch.
     pub range_records: i64,
 }
 

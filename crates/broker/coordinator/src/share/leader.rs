@@ -1,7 +1,8 @@
-//! The share partitions of one group that a broker leads, and their syncs with the coordinator.
+//! The share partitions of one group that a broker leads, and their *syncs*: calls that load or
+//! store their state at the group coordinator.
 //!
-//! One round of syncs is in flight at a time, and the next covers all changes made meanwhile. A
-//! failed round is repeated with newer snapshots; nothing is rolled back.
+//! One round of syncs is in flight at a time, and the next round covers all changes made meanwhile.
+//! A failed round is repeated with newer snapshots; nothing is rolled back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +16,11 @@ use super::{
 
 /// How long a share partition stays in memory after its last fetch.
 const IDLE_MS: u64 = 30_000;
-/// The interval at which an unchanged share partition is synced, to detect an offset reset.
+/// The interval at which an unchanged share partition is synced with the coordinator, to detect an
+/// offset reset.
 const REFRESH_MS: u64 = 10_000;
 
-/// The round of syncs for which a response must wait.
+/// Identifies the round of syncs with the coordinator that must succeed before a response is sent.
 #[derive(Clone, Copy, Debug)]
 pub struct SyncTicket {
     partition: PartitionId,
@@ -29,7 +31,8 @@ pub struct SyncTicket {
 
 #[derive(Debug)]
 enum Phase {
-    /// The state is being loaded. If there is none, it starts at this offset.
+    /// The state is being loaded from the coordinator. If it has none, the share partition starts
+    /// at this offset.
     Loading(Offset, ShareRules),
     Loaded(SharePartition),
 }
@@ -38,20 +41,22 @@ enum Phase {
 struct Entry {
     phase: Phase,
     leader_epoch: LeaderEpoch,
-    /// Distinguishes this entry from earlier ones of the same partition.
+    /// Distinguishes this entry from earlier entries for the same partition.
     instance: u64,
-    /// The last round that included this entry, and the last one that succeeded.
+    /// The last sync round that included this entry.
     sent_round: u64,
+    /// The last sync round that succeeded for this entry.
     synced_round: u64,
     synced_at: MonotonicMs,
     used_at: MonotonicMs,
 }
 
-/// The share partitions of one group that this broker leads, and their rounds of syncs with the coordinator.
+/// The share partitions of one group that this broker leads, and their rounds of syncs with the
+/// coordinator.
 #[derive(Debug, Default)]
 pub struct ShareLeader {
     entries: BTreeMap<PartitionId, Entry>,
-    /// The partitions for the next round.
+    /// The partitions to sync with the coordinator in the next round.
     unsynced: BTreeSet<PartitionId>,
     round: u64,
     instances: u64,
@@ -113,10 +118,12 @@ impl ShareLeader {
         Some(result)
     }
 
-    /// Applies ascending, disjoint acknowledgements. They have succeeded once the ticket has.
+    /// Applies ascending, disjoint acknowledgements. They are durable once [`ShareLeader::poll`]
+    /// reports success for the returned ticket.
     ///
     /// # Errors
-    /// The session does not hold one of the records. No acknowledgement was applied.
+    /// Fails if the session does not hold the lock of one of the records. No acknowledgement is
+    /// applied then.
     pub fn acknowledge(
         &mut self,
         now: MonotonicMs,
@@ -156,7 +163,8 @@ impl ShareLeader {
             self.with(id, |partition| partition.release(|_, until| until <= now));
         }
         self.entries.retain(|id, entry| {
-            // A snapshot in doubt could arrive after a reload and reuse the reloaded state's version.
+            // Keep a partition whose last sync has an unknown outcome. That snapshot could reach
+            // the coordinator after a reload, and reuse a version number of the reloaded state.
             let is_synced = entry.sent_round == entry.synced_round && !self.unsynced.contains(id);
             let is_idle = now.ms_since(entry.used_at) > IDLE_MS
                 && match &entry.phase {
@@ -174,7 +182,7 @@ impl ShareLeader {
         });
     }
 
-    /// Includes a partition in the next round.
+    /// Includes a partition in the next round of syncs with the coordinator.
     pub fn request_sync(&mut self, partition: PartitionId) -> SyncTicket {
         self.unsynced.insert(partition);
         let instance = self
@@ -188,12 +196,12 @@ impl ShareLeader {
         }
     }
 
-    /// Returns a ticket's result, or `None` while it is pending.
-    /// Returns `Some(Ok(()))` once the coordinator has committed the ticket's round, and `None` until then.
+    /// Returns `Some(Ok(()))` once the coordinator has committed the ticket's sync round, and
+    /// `None` until then.
     ///
     /// # Errors
-    /// `Fenced` if the partition's state was discarded after the ticket was issued. The change may have been
-    /// stored nevertheless.
+    /// Fails with `Fenced` if the partition's state was discarded after the ticket was issued. The
+    /// change may have been stored nevertheless.
     #[must_use]
     pub fn poll(&self, ticket: SyncTicket) -> Option<Result<(), ShareError>> {
         match self.entries.get(&ticket.partition) {
@@ -208,7 +216,8 @@ impl ShareLeader {
         !self.unsynced.is_empty()
     }
 
-    /// Starts a round. Each item needs a call of [`ShareLeader::finish_sync`] before the next one.
+    /// Starts a round of syncs with the coordinator. Call [`ShareLeader::finish_sync`] for every
+    /// returned item before starting the next round.
     pub fn start_sync(&mut self) -> Vec<(PartitionId, SyncItem)> {
         self.round += 1;
         let items = std::mem::take(&mut self.unsynced)

@@ -11,11 +11,12 @@ use super::{
 };
 use crate::codec::{DecodeError, ReadOwned, Reader};
 
-/// Kafka's codes of the records that are never delivered again.
+/// Kafka's delivery state codes for records that are never delivered again.
 const ACKNOWLEDGED: i8 = 2;
 const ARCHIVED: i8 = 4;
 
-/// A start offset, and the encoded `Window` from there on.
+/// The state of a share partition on a mirror's source: its start offset, and the encoded delivery
+/// states of the records from there on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirroredShare(Offset, Bytes);
 
@@ -26,7 +27,8 @@ impl From<ShareState> for MirroredShare {
 }
 
 impl MirroredShare {
-    /// Applies the value of a ShareSnapshot or ShareUpdate record. `None` until there is a start offset.
+    /// Applies the value of one of Kafka's ShareSnapshot or ShareUpdate records to the state
+    /// `before`. Returns `None` as long as no start offset is known.
     pub(crate) fn from_kafka(
         before: Option<&MirroredShare>,
         is_snapshot: bool,
@@ -40,7 +42,7 @@ impl MirroredShare {
                 newest: 0,
             });
         }
-        // The epochs come before the start offset, and a snapshot's timestamps after it.
+        // Skip the epochs before the start offset, and a snapshot's timestamps after it.
         reader.skip(if is_snapshot { 12 } else { 8 })?;
         let start = Offset::new(reader.buf.try_get_i64()?);
         reader.skip(if is_snapshot { 16 } else { 0 })?;
@@ -114,9 +116,9 @@ mod tests {
         value
     }
 
-    /// Kafka 4.3.1 stores a start offset that is below the records which were accepted last.
+    /// Kafka 4.3.1 can store a start offset that is below records which are already accepted.
     #[test]
-    fn updates_finish_records_for_good_and_end_with_the_log() {
+    fn a_finished_record_stays_finished_and_the_state_is_clipped_to_the_log_end() {
         let apply = |before: Option<&_>, value: Vec<u8>| {
             MirroredShare::from_kafka(before, false, &value).unwrap()
         };

@@ -13,8 +13,9 @@ use super::{
     window::{RecordState, UNBOUNDED, Window},
 };
 
-/// The number of offsets by which the window may grow to end at a batch boundary. This bounds the
-/// size of a snapshot, however many records a batch has.
+/// How many offsets beyond `share.partition.max.record.locks` may be acquired, so that an
+/// acquisition ends at a batch boundary. It bounds the size of a snapshot, however many records a
+/// batch has.
 const OVERSHOOT_MAX: i64 = 10_000;
 
 pub(super) const NOT_ACQUIRED: ShareError =
@@ -24,7 +25,7 @@ pub(super) const NOT_ACQUIRED: ShareError =
 #[derive(Debug)]
 pub struct SharePartition {
     window: Window,
-    /// The loaded state, with the current version.
+    /// The state as it was loaded, except that its version is kept current.
     state: ShareState,
     /// The group's configs. A change applies to later acquisitions and acknowledgements.
     pub(super) rules: ShareRules,
@@ -73,8 +74,8 @@ impl SharePartition {
         read
     }
 
-    /// Locks available records of `batches`, the consecutive batches that a read at `from` returned.
-    /// Offsets between the batches and in undeliverable batches are archived.
+    /// Locks available records of `batches`, the consecutive batches that a read at `from`
+    /// returned. Offsets between the batches and in undeliverable batches are archived.
     pub fn acquire(
         &mut self,
         now: MonotonicMs,
@@ -108,7 +109,8 @@ impl SharePartition {
                 .plus(self.rules.record_locks_max + overshoot);
             let end = end.max(self.window.end()).min(offsets.end);
             for (mut run, count) in self.available(first..end).collect::<Vec<_>>() {
-                // A portion is delivered without other records.
+                // Records that have failed repeatedly are delivered in a smaller portion (see
+                // `portion_end`), and without other records.
                 let batch_records = offsets.end.since(offsets.start);
                 match (
                     portion_end,
@@ -182,7 +184,10 @@ impl SharePartition {
                     "the offset is beyond all acquired records",
                 ));
             }
-            let is_held = |(_, state)| matches!(state, RecordState::Acquired(_, owner, _) if owner == session);
+            let is_held = |(_, state)| match state {
+                RecordState::Acquired(_, owner, _) => owner == session,
+                _ => false,
+            };
             if !self.window.runs(offsets.clone()).all(is_held) {
                 return Err(NOT_ACQUIRED);
             }
@@ -245,7 +250,8 @@ impl SharePartition {
             .sum()
     }
 
-    /// Returns the first offset at which no acquisition may begin.
+    /// Returns the end of the in-flight window: an acquisition cannot begin at or after this
+    /// offset.
     fn window_end(&self) -> Offset {
         self.window
             .start()
@@ -262,11 +268,13 @@ impl SharePartition {
             })
     }
 
-    /// Limits a delivery of the records from `start` that have failed `count` times, so that one bad
-    /// record does not exhaust the attempts of its neighbors. As in Kafka, they are halved in each
-    /// attempt after half of the delivery limit, and the last attempt has a single record.
+    /// Returns the end of the portion in which to redeliver the records from `start`, which have
+    /// failed `count` times, or `None` for no limit. This keeps one bad record from exhausting the
+    /// attempts of its neighbors. As in Kafka, the portion is halved in each attempt after half of
+    /// the delivery limit, and the last attempt has a single record.
     ///
-    /// Kafka halves their first delivery, which was at least their batch of `batch_records`.
+    /// Kafka halves the size of the records' first delivery, which was at least their batch of
+    /// `batch_records` records.
     fn portion_end(&self, start: Offset, count: u8, batch_records: i64) -> Option<Offset> {
         let limit = self.rules.delivery_limit;
         let halvings = count.checked_sub(limit.div_ceil(2).max(2))? + 1;
@@ -285,7 +293,7 @@ impl SharePartition {
         });
     }
 
-    /// Applies a change that must be stored.
+    /// Changes the state of records, and bumps the version so that the change is stored.
     fn update(
         &mut self,
         offsets: Range<Offset>,

@@ -9,14 +9,14 @@ use ottla_types::PartitionId;
 
 use super::api::{SessionId, ShareError};
 
-/// The memory of all sessions of a broker.
+/// Maximum memory of all share sessions of a broker.
 const BYTES_MAX: usize = 64 << 20;
 /// The memory of a session without its group id and partitions: map nodes and the member id.
 const SESSION_BYTES: usize = 640;
-/// A partition id in a B-tree node, which may be half empty.
+/// The memory per partition of a session: its id in a B-tree node, which may be half empty.
 const PARTITION_BYTES: usize = 48;
 
-/// Identifies a client's connection, with which its share sessions end.
+/// Identifies a client's connection. Its share sessions end when it closes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionId(pub u64);
 
@@ -31,7 +31,7 @@ pub struct SessionKey {
 #[derive(Debug)]
 pub struct SessionUpdate {
     pub key: SessionKey,
-    /// Who is charged for the session from now on.
+    /// The tenant that is charged for the session from now on.
     pub tenant: Tenant,
     pub connection: ConnectionId,
     /// 0 opens the session, -1 closes it, and other requests count up from 1.
@@ -45,9 +45,9 @@ pub struct SessionUpdate {
 /// A share session as one request sees it, after that request's changes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SessionView {
-    /// The owner of the session's locks.
+    /// The session's id, under which it holds record locks.
     pub id: SessionId,
-    /// The partitions to fetch. Each fetch begins with another one, so that none starves.
+    /// The partitions to fetch. The order rotates with each fetch, so that no partition starves.
     pub partitions: Vec<PartitionId>,
     pub added: BTreeSet<PartitionId>,
     /// Whether the session has ended, so that its locks must be released.
@@ -64,7 +64,8 @@ struct Session {
     partitions: BTreeSet<PartitionId>,
 }
 
-/// All share sessions of a broker. Their number and memory are limited, and charged to their tenants.
+/// All share sessions of a broker. Their number and memory are limited, and charged to their
+/// tenants.
 #[derive(Debug)]
 pub struct ShareSessions {
     sessions: BTreeMap<SessionKey, Session>,
@@ -94,7 +95,8 @@ impl Charges {
         self.partition_count -= partitions;
     }
 
-    /// A session that does not grow is always admitted.
+    /// Returns whether the update fits into its tenant's share of sessions and memory. An update
+    /// that does not grow its session always fits.
     fn admits(&mut self, update: &SessionUpdate, known: Option<&Session>, added: usize) -> bool {
         let (slots, bytes) = match known {
             _ if update.epoch == -1 => (0, 0),
@@ -130,7 +132,8 @@ impl ShareSessions {
     /// Opens, continues or closes a session. A member that reopens its session keeps its locks.
     ///
     /// # Errors
-    /// The session does not exist, has another epoch, or does not fit. It is then unchanged.
+    /// Fails if the session does not exist, has another epoch, or exceeds a limit. The session is
+    /// then unchanged.
     pub fn update(
         &mut self,
         update: &SessionUpdate,

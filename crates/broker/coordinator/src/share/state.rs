@@ -20,9 +20,9 @@ pub struct ShareState {
     pub state_epoch: StateEpoch,
     /// The epoch of the last partition leader that loaded the state. Only that leader may store.
     pub leader_epoch: LeaderEpoch,
-    /// Increases with every change, so that a delayed snapshot cannot replace a newer one.
+    /// Increases with every change, so that a delayed snapshot cannot replace a newer snapshot.
     pub version: i64,
-    /// All records below this offset are finished.
+    /// All records below this offset are acknowledged or archived.
     pub start_offset: Offset,
     /// The topic's partition count when the group began to read the topic; 0 if it is unknown.
     pub first_partition_count: i32,
@@ -35,7 +35,8 @@ impl ShareState {
         self.runs.len()
     }
 
-    /// Returns the number of unfinished offsets in `log`, a partition's readable range (KIP-1226).
+    /// Returns the number of offsets in `log`, a partition's readable range, that are neither
+    /// acknowledged nor archived (KIP-1226).
     pub fn lag(&self, log: std::ops::Range<Offset>) -> i64 {
         Window::decode(self.start_offset, &self.runs)
             .runs(log)
@@ -56,10 +57,12 @@ pub struct SyncShareState {
 /// What a partition leader asks the group coordinator to do with the state of one share partition.
 #[derive(Clone, Debug)]
 pub enum SyncItem {
-    /// Fences earlier leader epochs and returns the state. A new state starts at the given offset,
-    /// unless the partition was added after the group began to read its topic.
+    /// Fences earlier leader epochs and returns the state. If there is no state yet, it starts at
+    /// the given offset, or at 0 if the partition was added after the group began to read its
+    /// topic.
     Load(LeaderEpoch, Offset),
-    /// Stores a snapshot. If its version is already stored, this only confirms the ownership.
+    /// Stores a snapshot. If its version is already stored, this only confirms that the caller
+    /// still owns the share partition.
     Store(ShareState),
 }
 

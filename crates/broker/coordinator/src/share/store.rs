@@ -38,7 +38,8 @@ pub(crate) struct ShareWrite<'a> {
 
 impl ShareWrites {
     pub(crate) fn new(coordinator_epoch: LeaderEpoch, now: MonotonicMs) -> ShareWrites {
-        // A coordinator that reloads its log is activated twice in one epoch.
+        // Seed the counter from the clock, so that state epochs stay unique if a coordinator
+        // reloads its log and is activated twice in one leader epoch.
         let counter = now.0.cast_signed() << 20;
         ShareWrites {
             last_epoch: StateEpoch(coordinator_epoch, counter),
@@ -107,7 +108,8 @@ impl ShareWrite<'_> {
         let next = match (item, &current) {
             (SyncItem::Load(leader_epoch, initial), None) if may_create => {
                 let count = self.first_partition_count(id, topics);
-                // Under `latest`, an added partition would lose the records before its first fetch.
+                // Start a partition that was added to the topic later at offset 0. With `latest`,
+                // the group would miss the records written before its first fetch.
                 let is_added = (1..=id.partition.get()).contains(&count);
                 let start_offset = if is_added { Offset::ZERO } else { initial };
                 ShareState {
@@ -126,8 +128,9 @@ impl ShareWrite<'_> {
                     LogCut::None => {}
                     LogCut::At(_) if active(Mutant::ShareGroupNotMovedBack) => {}
                     LogCut::At(end) => {
-                        (next.start_offset, next.runs) =
-                            MirroredShare::from(current.clone()).up_to(end)
+                        let (start_offset, runs) = MirroredShare::from(current.clone()).up_to(end);
+                        next.start_offset = start_offset;
+                        next.runs = runs;
                     }
                     LogCut::Unknown => return SyncResult::Fenced,
                 }
@@ -145,7 +148,8 @@ impl ShareWrite<'_> {
                 }
             }
             (SyncItem::Load(..), None) if !is_committed => {
-                // The deletion may have failed, which leaves the old state in the log.
+                // Write the tombstone again: the earlier deletion may have failed, which would
+                // leave the old state in the log.
                 self.put(id, None);
                 return SyncResult::Fenced;
             }
@@ -161,7 +165,8 @@ impl ShareWrite<'_> {
         }
     }
 
-    /// Replaces a partition's state with one that starts at `offset`, which fences its leader.
+    /// Replaces a partition's state with a new state that starts at `offset`. The new state epoch
+    /// fences the snapshots of the partition's leader.
     pub(crate) fn reset(
         &mut self,
         id: PartitionId,
@@ -173,7 +178,8 @@ impl ShareWrite<'_> {
         self.put(id, Some(ShareState { runs, ..state }));
     }
 
-    /// Deletes the committed and uncommitted states of the matching partitions, and returns their topics.
+    /// Deletes the committed and uncommitted states of the matching partitions, and returns their
+    /// topics.
     pub(crate) fn delete(&mut self, matches: impl Fn(PartitionId) -> bool) -> BTreeSet<TopicId> {
         let uncommitted = self
             .writes
@@ -191,12 +197,13 @@ impl ShareWrite<'_> {
         ids.iter().map(|id| id.topic_id).collect()
     }
 
-    /// Returns the number for [`ShareWrites::on_committed`] and the records to append.
+    /// Returns the write's number, for [`ShareWrites::on_committed`], and the records to append.
     pub(crate) fn finish(self) -> (u64, Vec<ShareRecord>) {
         (self.writes.last_write, self.records)
     }
 
-    /// Returns the count in a committed state of the topic, or else the topic's partition count.
+    /// Returns the topic's partition count when the group began to read it: from another committed
+    /// share partition of the topic, or else the current count.
     fn first_partition_count(&self, id: PartitionId, topics: &dyn Topics) -> i32 {
         let partition = PartitionIndex(0);
         match self

@@ -30,7 +30,8 @@ fn span(start: i64, end: i64) -> Range<Offset> {
     Offset::saturating(start)..Offset::saturating(end)
 }
 
-/// Acquires from a log that has one batch, and returns the start, end and count of each range.
+/// Acquires records from a log with a single batch. Returns the start, end and delivery count of
+/// each acquired range.
 fn take(partition: &mut SharePartition, offsets: Range<Offset>) -> Vec<(i64, i64, u8)> {
     let limit = AcquireLimit {
         records: 5,
@@ -65,7 +66,7 @@ fn empty() -> SharePartition {
 
 /// KAFKA-18494: records that were only acquired left a gap in the stored state.
 #[test]
-fn a_reload_keeps_acknowledgements_and_drops_locks() {
+fn a_reloaded_share_partition_keeps_acknowledgements_and_drops_locks() {
     let mut partition = empty();
     take(&mut partition, span(0, 10));
     partition
@@ -106,9 +107,9 @@ fn an_expired_lock_below_the_log_start_is_archived() {
     );
 }
 
-/// Kafka 4.3.1 delivers these counts of records.
+/// The expected numbers of records per delivery are those of Kafka 4.3.1.
 #[test]
-fn portions_halve_the_failing_records_across_batches() {
+fn repeatedly_failing_records_are_redelivered_in_halving_portions_across_batches() {
     let rules = ShareRules {
         delivery_limit: 10,
         record_locks_max: 2_000,
@@ -164,7 +165,7 @@ fn update(member: &str, connection: u64, epoch: i32) -> SessionUpdate {
 }
 
 #[test]
-fn a_tenant_leaves_share_sessions_for_others() {
+fn one_tenant_cannot_take_all_share_sessions() {
     for (sessions_max, group_bytes, expected) in [(8, 1, 6), (100, 10 << 20, 4)] {
         let mut sessions = ShareSessions::new(sessions_max);
         let opened = (0..10).filter(|member| {

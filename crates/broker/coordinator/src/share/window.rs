@@ -1,9 +1,10 @@
 //! The run-length encoded delivery state of all offsets from a share partition's start offset on.
 //!
 //! # Invariants
-//! * The first run is not finished, so it begins at the start offset.
+//! * A *run* is a range of offsets with the same state. The first run is never `Finished`, so it
+//!   begins at the start offset.
 //! * The last run is undelivered and has no end.
-//! * Adjacent runs differ.
+//! * Adjacent runs have different states.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -14,7 +15,7 @@ use ottla_types::{MonotonicMs, Offset};
 use super::api::{DeadLetterCause, SessionId};
 use crate::codec::{Reader, put_uvarint};
 
-/// The end of the last run.
+/// The end offset of the last run of delivery states, which is open-ended.
 pub(super) const UNBOUNDED: Offset = Offset::saturating(i64::MAX);
 
 /// The state of one offset. Each `u8` is its number of deliveries.
@@ -38,7 +39,7 @@ impl Window {
         self.0.keys().next().copied().unwrap_or(UNBOUNDED)
     }
 
-    /// Returns the offset from which nothing was delivered.
+    /// Returns the first offset from which no record was ever delivered.
     pub(super) fn end(&self) -> Offset {
         self.0.keys().next_back().copied().unwrap_or(UNBOUNDED)
     }
@@ -60,7 +61,7 @@ impl Window {
             .take_while(|(run, _)| !run.is_empty())
     }
 
-    /// Returns all runs but the last.
+    /// Returns the runs of delivery states below [`Window::end`].
     pub(super) fn in_flight(&self) -> impl Iterator<Item = (Range<Offset>, RecordState)> {
         self.runs(self.start()..self.end())
     }

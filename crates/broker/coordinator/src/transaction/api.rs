@@ -68,11 +68,13 @@ pub struct EndTxn {
     pub bump_epoch: bool,
 }
 
-/// The owner of an imported transactional id, until a producer starts with it. That one gets a new
-/// producer id, because two sources may have issued the same.
+/// The placeholder tenant of a transactional id that a mirror has imported. The next producer to
+/// initialize the id gets a new producer id, because two source clusters may have issued the same
+/// id.
 pub(super) const IMPORTED: &str = "mirror";
 
-/// Takes over a transactional id from the source of a mirror, unless it was used here since.
+/// Imports a transactional id from the source of a mirror, unless it has been used on this cluster
+/// since.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportProducer {
     pub transactional_id: String,
@@ -82,7 +84,9 @@ pub struct ImportProducer {
 }
 
 impl ImportProducer {
-    /// Unless the source's state `is_final`, the producer is fenced, and its successor gets a new id.
+    /// Creates the request from the id's state on the source. The producer may continue only if
+    /// that state `is_final` and has no ongoing transaction. Otherwise its epoch is set to the
+    /// highest, which fences it.
     pub fn new(transactional_id: String, source: &TxnMetadata, is_final: bool) -> ImportProducer {
         let owner = source.owner();
         let may_go_on = is_final && source.state != TxnState::Ongoing;
@@ -123,7 +127,7 @@ pub enum TxnRequest {
     Add(AddPartitions),
     /// Responds with [`TxnReply::Producer`].
     End(EndTxn),
-    /// Responds with the [`TxnReply::Producer`] that the id has afterwards.
+    /// Responds with [`TxnReply::Producer`]: the transactional id's producer after the import.
     Import(ImportProducer),
     /// Responds with the [`TxnReply::Metadata`] of this transactional id.
     Describe(String),
@@ -158,7 +162,7 @@ pub enum TxnError {
     /// The coordinator is unavailable, or could not persist the change.
     #[error(transparent)]
     Coordinator(#[from] CoordinatorError),
-    /// The markers of the previous transaction were not written while the request was held.
+    /// The previous transaction's markers were not written within the time that the request waited.
     #[error("the previous transaction is still completing")]
     Concurrent,
     /// A partition is not in the coordinator's metadata, which may lag behind the client's.
@@ -180,7 +184,8 @@ pub enum TxnError {
     /// The producer wrote to a partition that it had not added to its transaction.
     #[error("the partition was not added to the transaction")]
     Abortable,
-    /// The owner has used its share of the coordinator's memory. Nothing was added.
+    /// The tenant that owns the transactional id has used its share of the coordinator's memory.
+    /// Nothing was added.
     #[error("the client has used its share of the transaction coordinator's memory")]
     OverLimit,
     #[error("no such transactional id")]
@@ -196,7 +201,8 @@ impl TxnError {
     }
 }
 
-/// A commit or abort marker that the coordinator sends to the leader of one partition of a transaction.
+/// A commit or abort marker that the coordinator sends to the leader of one partition of a
+/// transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
     pub partition: PartitionId,
@@ -221,13 +227,14 @@ pub enum MarkerResult {
     Retry,
 }
 
-/// A request from the transaction coordinator to another component. Each needs one completion.
+/// A request from the transaction coordinator to another component. The runtime reports each result
+/// as a [`TxnCompletion`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnOutbound {
     /// Append these markers on this broker with acks=all.
     Markers(BrokerId, Vec<Marker>),
-    /// Store these markers of deleted partitions in the metadata, for an undelete (guarantee
-    /// `complete-undelete`).
+    /// Store these markers of soft-deleted partitions in the metadata, so that an undelete can
+    /// append them (guarantee `complete-undelete`).
     MissedMarkers(Vec<Marker>),
     ProducerId,
 }
@@ -253,8 +260,8 @@ pub struct Route {
 pub trait Cluster {
     fn topic_name(&self, partition: PartitionId) -> Option<&str>;
     fn route(&self, topic: &str, partition: PartitionIndex) -> Option<Route>;
-    /// Returns a deleted partition of this name that may be undeleted and has no marker of this
-    /// producer yet.
+    /// Returns the route to a soft-deleted partition of this name, unless the metadata already
+    /// stores a marker of this producer for it.
     fn missed_route(
         &self,
         _topic: &str,
@@ -264,9 +271,9 @@ pub trait Cluster {
         None
     }
 
-    /// Returns whether this cluster was restored from one that issued the producer id. That cluster
-    /// may have acknowledged records and issued epochs which this one lacks (guarantee
-    /// `consistent-restore`).
+    /// Returns whether the producer id was issued by the cluster from which this cluster was
+    /// restored. The original may have acknowledged records and issued epochs that the restore
+    /// lacks (guarantee `consistent-restore`).
     fn predates_restore(&self, _producer: ProducerId) -> bool {
         false
     }

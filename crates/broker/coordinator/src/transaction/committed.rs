@@ -1,7 +1,8 @@
 //! The committed state of a partition's transactional ids.
 //!
-//! Flink uses a new id for each checkpoint, and every replica holds it for a week. So an id is
-//! packed into one small allocation, and takes less than half of what a [`TxnMetadata`] would.
+//! Flink uses a new transactional id for each checkpoint, and every replica holds it for a week. So
+//! an id and its state are packed into one small allocation, which takes less than half the memory
+//! of a [`TxnMetadata`].
 
 use std::{
     borrow::{Borrow, Cow},
@@ -21,7 +22,7 @@ use super::metadata::{Producer, TxnMetadata};
 pub(super) struct CommittedIds {
     /// All ids, without their partitions.
     packed: BTreeSet<PackedId>,
-    /// The whole state of those that have an open transaction or partitions.
+    /// The full state of the ids that have an open transaction or partitions.
     unfinished: BTreeMap<String, TxnMetadata>,
     /// The tenants that `packed` refers to.
     tenants: BTreeSet<Arc<Tenant>>,
@@ -72,7 +73,8 @@ impl CommittedIds {
             }
             None => self.packed.take(id.as_bytes()),
         };
-        // If the old state was the tenant's last, only it and `tenants` refer to the tenant.
+        // Drop an interned tenant after its last use. A count of 2 means that only the old state
+        // and `tenants` refer to it.
         if let Some(tenant) = old.and_then(|old| old.tenant)
             && Arc::strong_count(&tenant) == 2
         {
@@ -95,9 +97,9 @@ impl CommittedIds {
 
 /// A transactional id with its state, ordered by the id.
 struct PackedId {
-    /// The id, the numbers of the state as varints, and one byte with the length of those.
+    /// The id, then the state's numeric fields as varints, then one byte with the varints' length.
     bytes: Box<[u8]>,
-    /// A pointer to a `Tenant` is half as large as a `Tenant`.
+    /// The owner. An `Arc<Tenant>` is half as large as a `Tenant`.
     tenant: Option<Arc<Tenant>>,
 }
 
@@ -222,8 +224,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ids_behave_like_a_map(writes in vec(("[aé]{0,2}", option::of(metadata())), 0..20)) {
-            let (mut ids, mut map) = (CommittedIds::default(), BTreeMap::new());
+        fn packed_transactional_ids_behave_like_a_map(writes in vec(("[aé]{0,2}", option::of(metadata())), 0..20)) {
+            let mut ids = CommittedIds::default();
+            let mut map = BTreeMap::new();
             for (id, txn) in writes {
                 ids.set(id.clone(), txn.clone());
                 match txn {
@@ -244,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_id_of_50_characters_takes_at_most_144_bytes() {
+    fn a_finished_transactional_id_of_50_characters_takes_at_most_144_bytes() {
         let txn = TxnMetadata {
             producer: Producer::new(100_000_000, 1).unwrap(),
             previous: Producer::new(100_000_000, 0),

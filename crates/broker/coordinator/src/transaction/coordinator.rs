@@ -36,7 +36,8 @@ pub struct TxnCoordinator {
 }
 
 impl TxnCoordinator {
-    /// Creates the standby of an empty partition, which charges its transactional ids to `budget`.
+    /// Creates a standby coordinator for an empty partition. It charges its transactional ids to
+    /// `budget`.
     pub fn new(rules: TxnRules, budget: StateBudget) -> TxnCoordinator {
         TxnCoordinator {
             rules,
@@ -49,7 +50,8 @@ impl TxnCoordinator {
         }
     }
 
-    /// Names the tenant whose requests follow, which owns the transactional ids that they create.
+    /// Sets the tenant of the following requests. It becomes the owner of the transactional ids
+    /// that they create.
     pub fn set_caller(&mut self, caller: Option<Tenant>) {
         self.caller = caller;
     }
@@ -129,8 +131,9 @@ impl TxnCoordinator {
     ) {
         let id = request.transactional_id().to_owned();
         match request {
-            // A verification responds immediately, so the runtime confirms the leadership for it.
-            // A write that started before the request arrived would not prove the leadership.
+            // Answer a verification at once, without waiting for a write in flight. The runtime
+            // then confirms the leadership, which a write that started before the request would not
+            // prove.
             TxnRequest::Add(request) if request.verify_only => {
                 let committed = self.committed.get(&id).map(Cow::into_owned);
                 self.step(now, cluster, &id, |live, step| {

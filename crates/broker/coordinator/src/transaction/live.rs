@@ -73,9 +73,9 @@ pub(super) struct Live {
     pub(super) markers: Option<PendingMarkers>,
     fresh_id: Option<ProducerId>,
     is_allocating_id: bool,
-    /// The tenant of the latest request that named one.
+    /// The tenant of the latest request that had a tenant.
     pub(super) caller: Option<Tenant>,
-    /// The owner and the cost by which `current` exceeds the committed state.
+    /// The extra memory charged for `current` beyond the committed state, and the tenant charged.
     pub(super) charged: (Option<Tenant>, Cost),
 }
 
@@ -89,7 +89,8 @@ impl Live {
         live
     }
 
-    /// Returns whether the committed record describes this transactional id completely.
+    /// Returns whether the transactional id has no open transaction or pending work, so that its
+    /// committed record describes it completely.
     pub(super) fn is_idle(&self) -> bool {
         let is_open = self.current.as_ref().is_some_and(|txn| txn.state.is_open());
         !is_open && self.uncommitted.is_none() && self.held.is_empty() && !self.is_allocating_id
@@ -161,7 +162,7 @@ impl Live {
         }
     }
 
-    /// Decides a request. Returns `None` if it must be held.
+    /// Decides a request. Returns `None` if it must wait for markers or a new producer id.
     fn serve(&mut self, step: &mut Step<'_>, request: &TxnRequest) -> Option<Response> {
         match self.decider(step).decide(request) {
             Err(error) => return Some(Err(error)),
@@ -218,8 +219,8 @@ impl Live {
     /// so a wrong wall clock can shorten the wait but never extend it beyond one timeout (guarantee
     /// `transactions-time-out`).
     ///
-    /// As in Kafka, the abort comes at the next periodic check. Clients rely on that delay: with their
-    /// defaults, two request timeouts add up to the transaction timeout (ADR 54).
+    /// As in Kafka, the abort is delayed until the next periodic check. Clients rely on that delay,
+    /// because with their defaults two request timeouts add up to the transaction timeout (ADR 54).
     fn update_timeout(&mut self, now: Now, rules: TxnRules) {
         let ongoing = self
             .current

@@ -11,7 +11,8 @@ use super::{
 
 const BACKOFF_MS_MIN: u64 = 5;
 const BACKOFF_MS_MAX: u64 = 500;
-/// How long a marker for a deleted partition may take to appear in the metadata before it is resent.
+/// How long a marker for a soft-deleted partition may take to appear in the metadata before it is
+/// sent again.
 const MISSED_RETRY_MS: u64 = 2_000;
 
 /// The latest attempt to write the marker of one partition.
@@ -72,10 +73,12 @@ impl PendingMarkers {
         let mut by_leader: BTreeMap<BrokerId, Vec<Marker>> = BTreeMap::new();
         let mut missed = Vec::new();
         self.attempts.retain(|(topic, index), attempt| {
-            // This route disappears once the metadata has the marker.
+            // The marker of a soft-deleted partition goes to the metadata. This route disappears
+            // once the marker is stored there.
             let missed_route = cluster.missed_route(topic, *index, prepared.producer.id);
-            // An unknown partition was deleted. The coordinator that added it had it in its
-            // metadata, and every later coordinator was elected by a later metadata record.
+            // A partition without a route was deleted, and needs no marker. Stale metadata cannot
+            // be the cause: the coordinator that added the partition knew it, and every later
+            // coordinator was elected by a later metadata record.
             let Some(route) = missed_route.or_else(|| cluster.route(topic, *index)) else {
                 return false;
             };
@@ -122,14 +125,14 @@ impl PendingMarkers {
         let Some(attempt) = self.attempts.get_mut(&key) else {
             return;
         };
-        // Ignore even a success from an earlier leader. The marker in flight to the new leader
-        // would not be recognized as a duplicate there, and could end the next transaction.
+        // Ignore even a success from an earlier leader. Otherwise the next transaction could start
+        // while the marker is in flight to the new leader, which would not recognize it as a
+        // duplicate and would end that transaction.
         let sent_to = (marker.partition, marker.leader_epoch);
-        if attempt
+        let is_latest_attempt = attempt
             .route
-            .map(|route| (route.partition, route.leader_epoch))
-            != Some(sent_to)
-        {
+            .is_some_and(|route| (route.partition, route.leader_epoch) == sent_to);
+        if !is_latest_attempt {
             return;
         }
         match result {

@@ -7,7 +7,7 @@ use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, TxnState, WallClock
 
 use crate::memory::{Cost, entry, heap};
 
-/// One incarnation of a producer. A higher epoch fences the lower ones of the same id.
+/// A producer id and epoch. A higher epoch fences the lower epochs of the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Producer {
     pub id: ProducerId,
@@ -38,7 +38,7 @@ impl Producer {
     }
 
     /// Returns whether this is the last epoch that a client may use. The highest epoch is reserved
-    /// for the markers that fence it (guarantee `transaction-fencing`).
+    /// for the markers that fence this one (guarantee `transaction-fencing`).
     pub(super) fn is_exhausted(self) -> bool {
         self.epoch.get() >= i16::MAX - 1
     }
@@ -64,8 +64,8 @@ pub struct TxnMetadata {
     pub updated_at: WallClockMs,
     /// 2 if the producer's last EndTxn used transaction version 2, else 0. Informational.
     pub client_version: i16,
-    /// Who is charged for the transactional id (guarantee `tenant-fairness`); `None` in the record
-    /// of an older version.
+    /// The tenant that is charged for the transactional id (guarantee `tenant-fairness`); `None` in
+    /// a record written by an older version.
     pub tenant: Option<Tenant>,
 }
 
@@ -77,9 +77,9 @@ impl TxnMetadata {
             .flat_map(|(topic, indexes)| indexes.iter().map(|index| (topic.as_str(), *index)))
     }
 
-    /// Returns the memory of this state. It is charged unpacked, because listings and checkpoints
-    /// copy it. An open transaction has several copies on the leader, and later a marker for each
-    /// partition.
+    /// Returns the memory to charge for this state. It counts the unpacked size, because listings
+    /// and checkpoints copy the state. An open transaction also has several copies on the leader,
+    /// and later a marker for each partition.
     pub(super) fn cost(&self, transactional_id: &str) -> Cost {
         let id = heap(transactional_id.len());
         let topics = self.partitions.iter();

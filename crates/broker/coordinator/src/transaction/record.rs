@@ -37,7 +37,7 @@ impl TxnRecord {
     /// Returns the key and value for `__transaction_state`. A value of `None` is a tombstone.
     ///
     /// # Errors
-    /// A string or list exceeds the length limit of the record's schema.
+    /// Fails if a string or list exceeds the length limit of the record's schema.
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
         let mut key = Vec::with_capacity(4 + self.transactional_id.len());
         key.put_i16(KEY_TYPE);
@@ -51,7 +51,8 @@ impl TxnRecord {
     /// Decodes a record. Returns `None` for an unknown key type.
     ///
     /// # Errors
-    /// The key or value is truncated or malformed, or the value has an unsupported version.
+    /// Fails if the key or value is truncated or malformed, or the value has an unsupported
+    /// version.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<TxnRecord>, DecodeError> {
         let mut reader = Reader::new(key, false);
         if reader.buf.try_get_i16()? != KEY_TYPE {
@@ -136,7 +137,7 @@ fn put_length(out: &mut Vec<u8>, length: usize) -> Result<(), EncodeError> {
 fn decode_value(bytes: &[u8]) -> Result<TxnMetadata, DecodeError> {
     let mut reader = Reader::new(bytes, true);
     let version = reader.buf.try_get_i16()?;
-    // Kafka writes version 0 while `transaction.version` is 0, and a mirror reads that.
+    // Kafka writes value version 0 while `transaction.version` is 0, and a mirror must read it.
     reader.flexible = version > 0;
     if !(0..=VERSION).contains(&version) {
         return Err(DecodeError::UnsupportedVersion {

@@ -36,7 +36,7 @@ pub(super) struct Decider<'a> {
     pub(super) cluster: &'a dyn Cluster,
     pub(super) now: WallClockMs,
     pub(super) charges: &'a Charges,
-    /// The tenant that gets the transactional id if it has no owner.
+    /// The tenant that becomes the owner of the transactional id if it has none.
     pub(super) caller: Option<&'a Tenant>,
     /// The latest state of the transactional id, which may not be committed yet.
     pub(super) current: Option<&'a TxnMetadata>,
@@ -71,11 +71,10 @@ impl Decider<'_> {
         let previous = self.current.and_then(|current| current.previous);
         let is_retry = request.current.is_some() && request.current == previous;
         if let Some(current) = self.current {
-            if !is_retry
-                && request
-                    .current
-                    .is_some_and(|producer| producer != current.owner())
-            {
+            let is_from_old_producer = request
+                .current
+                .is_some_and(|producer| producer != current.owner());
+            if is_from_old_producer && !is_retry {
                 return Err(TxnError::ProducerFenced);
             }
             if current.state.is_prepared() {
@@ -95,7 +94,7 @@ impl Decider<'_> {
             !is_imported && !producer.is_exhausted() && !self.cluster.predates_restore(producer.id)
         };
         let producer = match (self.current, self.fresh_id) {
-            // The abort has raised the epoch.
+            // The abort that the first attempt started has already bumped the epoch.
             (Some(current), _) if is_retry => current.producer,
             (Some(current), _) if has_epochs(current.producer) => current.producer.bumped(),
             (_, Some(id)) => Producer::first(id),
@@ -166,9 +165,9 @@ impl Decider<'_> {
         Ok(Decision::Update(next, reply))
     }
 
-    /// Returns the requested partitions that are not in the ongoing transaction. The others must
-    /// also be in the `committed` state, so that every later coordinator sends them markers
-    /// (guarantee `atomic-transactions`).
+    /// Returns the requested partitions that are not in the ongoing transaction. Fails with
+    /// `Concurrent` if a partition is in the transaction but not yet in its `committed` state,
+    /// because a later coordinator might then send it no marker (guarantee `atomic-transactions`).
     pub(super) fn verify(
         &self,
         request: &AddPartitions,
@@ -196,7 +195,8 @@ impl Decider<'_> {
             self.owned_by(request.producer)?;
         }
         let is_ongoing = current.state == TxnState::Ongoing;
-        if is_bump_retry || !(request.bump_epoch || is_ongoing) {
+        let is_retry = is_bump_retry || (!request.bump_epoch && !is_ongoing);
+        if is_retry {
             if decision != Some(request.commit) {
                 return Err(if self.cluster.predates_restore(request.producer.id) {
                     TxnError::ProducerFenced
@@ -206,8 +206,8 @@ impl Decider<'_> {
             }
             return Ok(Decision::Reply(TxnReply::Producer(current.owner())));
         }
-        // In version 2 a client may abort without an open transaction, to fence its own writes
-        // that are still in flight.
+        // In transaction version 2 a client may abort without an open transaction, to fence its own
+        // writes that are still in flight. It may not commit.
         if request.commit && !is_ongoing {
             return Err(TxnError::InvalidState);
         }
@@ -246,8 +246,9 @@ impl Decider<'_> {
         next
     }
 
-    /// Decides a transaction with markers that fence its epoch. Returns `None` if the epoch is
-    /// exhausted and no new producer id is available yet.
+    /// Returns the prepared state of a commit or abort with a bumped epoch, so that its markers
+    /// fence the old epoch. Returns `None` if the epoch is exhausted and no new producer id is
+    /// available yet.
     fn prepare_with_bump(
         &self,
         current: &TxnMetadata,
@@ -286,7 +287,8 @@ impl Decider<'_> {
             .ok_or(TxnError::UnknownPartition)
     }
 
-    /// Rejects a state that cannot be written or held, because an accepted transition cannot be undone.
+    /// Rejects a state that is too large for a batch or exceeds the memory limit. This must be
+    /// checked beforehand, because an accepted transition cannot be undone.
     fn check_size(&self, transactional_id: &str, next: &TxnMetadata) -> Result<(), TxnError> {
         if batch_bytes_bound(transactional_id, next) > self.rules.batch_bytes_max {
             return Err(CoordinatorError::RecordTooLarge.into());

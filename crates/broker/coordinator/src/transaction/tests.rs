@@ -76,7 +76,7 @@ fn ongoing(epoch: i16) -> World {
 }
 
 #[test]
-fn the_response_and_the_markers_wait_for_the_decision() {
+fn the_end_txn_response_and_the_markers_wait_until_the_decision_is_committed() {
     let mut world = ongoing(0);
     let tokens = [(); 2].map(|()| world.send(end(2, 0, COMMIT)));
     assert!(world.in_flight.is_empty());
@@ -99,7 +99,7 @@ fn the_response_and_the_markers_wait_for_the_decision() {
 }
 
 #[test]
-fn version_1_keeps_the_epoch_and_accepts_only_identical_retries() {
+fn transaction_version_1_keeps_the_epoch_and_accepts_only_identical_end_txn_retries() {
     for outcome in [COMMIT, ABORT] {
         assert_eq!(initialized(0).call(end(1, 0, outcome)), Err(InvalidState));
         let mut world = ongoing(0);
@@ -112,7 +112,7 @@ fn version_1_keeps_the_epoch_and_accepts_only_identical_retries() {
 }
 
 #[test]
-fn version_2_without_an_open_transaction_follows_kip_890() {
+fn end_txn_without_an_open_transaction_follows_kip_890_in_transaction_version_2() {
     let fenced = || Err(ProducerFenced);
     let invalid = || Err(InvalidState);
     for (last, expected) in [
@@ -136,7 +136,7 @@ fn version_2_without_an_open_transaction_follows_kip_890() {
 }
 
 #[test]
-fn late_requests_cannot_touch_the_next_transaction() {
+fn late_requests_of_a_finished_transaction_do_not_affect_the_next_transaction() {
     let mut world = ongoing(0);
     world.call(end(2, 0, COMMIT)).unwrap();
     world.call(add(1, &[1])).unwrap();
@@ -153,7 +153,7 @@ fn late_requests_cannot_touch_the_next_transaction() {
 }
 
 #[test]
-fn the_next_transaction_is_held_for_a_bounded_time() {
+fn the_next_transaction_waits_a_bounded_time_for_the_previous_markers() {
     let mut world = ongoing(0);
     world.send(end(2, 0, COMMIT));
     world.finish_write(Ok(()));
@@ -175,7 +175,7 @@ fn the_next_transaction_is_held_for_a_bounded_time() {
 }
 
 #[test]
-fn a_new_producer_aborts_and_fences_the_old_one() {
+fn a_new_producer_aborts_the_open_transaction_and_fences_the_old_producer() {
     let mut world = ongoing(0);
     let token = world.send(init(None));
     let zombie = [
@@ -198,7 +198,7 @@ fn a_new_producer_aborts_and_fences_the_old_one() {
 }
 
 #[test]
-fn a_timeout_takes_effect_at_the_next_periodic_check() {
+fn a_timed_out_transaction_is_aborted_at_the_next_periodic_check() {
     let mut world = World::with(Default::default(), 15_000);
     assert_eq!(world.call(init(None)), granted(0));
     assert_eq!(world.call(add(0, &[0])), ADDED);
@@ -209,7 +209,7 @@ fn a_timeout_takes_effect_at_the_next_periodic_check() {
 }
 
 #[test]
-fn a_timeout_aborts_on_schedule_across_a_failover() {
+fn a_transaction_times_out_on_schedule_across_a_coordinator_failover() {
     let mut world = ongoing(0);
     world.wait(u64::from(TIMEOUT_MS) - 1);
     world.fail_over();
@@ -245,7 +245,7 @@ fn an_exhausted_epoch_continues_with_a_new_producer_id() {
 }
 
 #[test]
-fn a_decision_whose_write_failed_is_never_reversed() {
+fn a_commit_or_abort_decision_whose_write_failed_is_never_reversed() {
     let mut world = ongoing(0);
     let token = world.send(end(1, 0, COMMIT));
     world.finish_write(Err(CoordinatorError::NotAvailable));
@@ -300,7 +300,7 @@ fn only_committed_partitions_of_an_ongoing_transaction_are_verified() {
 }
 
 #[test]
-fn unknown_or_too_many_partitions_change_nothing() {
+fn adding_unknown_or_too_many_partitions_to_a_transaction_changes_nothing() {
     let mut world = ongoing(0);
     let before = world.committed();
     assert_eq!(
@@ -331,7 +331,7 @@ fn only_idle_transactional_ids_expire() {
 }
 
 #[test]
-fn a_time_that_the_cluster_does_not_confirm_expires_no_transactional_id() {
+fn transactional_ids_do_not_expire_by_a_clock_that_the_cluster_has_not_confirmed() {
     let mut world = ongoing(0);
     assert_eq!(world.call(end(1, 0, COMMIT)), granted(0));
     world.settle();
@@ -375,7 +375,7 @@ fn records_have_kafkas_layout_and_truncation_is_detected() {
 }
 
 #[test]
-fn a_tenant_with_its_share_of_ids_can_still_run_transactions() {
+fn a_tenant_at_its_limit_of_transactional_ids_can_still_run_transactions() {
     let budget = crate::StateBudget::new(["stored", "active"], 100_000);
     let mut world = World::with_budget(budget.clone());
     let fill = |world: &mut World, tenant: &str| {

@@ -91,7 +91,8 @@ pub(super) fn assign(
     targets
 }
 
-/// Orders the tasks by partition, so that a member above its quota keeps some of each subtopology.
+/// Lists all tasks with their previous holders. They are ordered by partition, so that a member
+/// which must give up tasks keeps some of each subtopology.
 fn list_tasks(subtopologies: &[Tasks], members: &[(&str, &Units)]) -> Vec<Task> {
     let mut tasks = BTreeMap::new();
     for (source, &Tasks { count, is_stateful }) in (0..).zip(subtopologies) {
@@ -119,8 +120,9 @@ fn list_tasks(subtopologies: &[Tasks], members: &[(&str, &Units)]) -> Vec<Task> 
     tasks.into_values().collect()
 }
 
-/// Divides the tasks evenly. The remainder is spread over the processes in proportion to their
-/// members, and among equals goes to those that already have the state.
+/// Returns each member's number of active tasks. The tasks are divided evenly, and the remainder is
+/// spread over the processes in proportion to their members. Ties favor members that already have
+/// the tasks' state.
 fn active_quotas(tasks: &[Task], process_of: &[usize]) -> Vec<isize> {
     let members = process_of.len();
     let mut active = vec![0; members];
@@ -155,8 +157,9 @@ fn active_quotas(tasks: &[Task], process_of: &[usize]) -> Vec<isize> {
     quotas
 }
 
-/// Offers each task to its owner, then to the members and processes with its state, then to anyone.
-/// A member's load is negative while it is below its quota.
+/// Assigns each active task, trying in order: its previous owner, its standbys, another member of a
+/// process that has its state, and any member. A member's load is its number of tasks minus its
+/// quota, so it has capacity while the load is negative.
 fn place_active(tasks: &mut [Task], mut loads: Loads<'_>) {
     let mut offer = |tasks: &mut [Task], candidates: fn(&Task, &Loads<'_>) -> Vec<usize>| {
         for task in tasks.iter_mut().filter(|task| task.holders.is_empty()) {
@@ -181,10 +184,12 @@ fn place_active(tasks: &mut [Task], mut loads: Loads<'_>) {
     });
 }
 
-/// Keeps existing copies, adds the missing ones, and then moves standbys while that evens the load.
+/// Assigns the standby tasks: keeps existing copies, adds the missing copies, and then moves
+/// standbys as long as that evens out the load.
 fn place_standbys(tasks: &mut [Task], mut loads: Loads<'_>, replicas: usize) {
     let mut tasks = Vec::from_iter(tasks.iter_mut().filter(|task| task.is_stateful));
-    // This order spreads each member's standbys, so that many members can share its work if it fails.
+    // Sort by active member. That spreads each member's standbys, so that many members share its
+    // work if it fails.
     tasks.sort_by_key(|task| task.holders.first().copied());
     for task in &mut tasks {
         for member in Vec::from_iter(task.former_holders()) {
@@ -200,7 +205,7 @@ fn place_standbys(tasks: &mut [Task], mut loads: Loads<'_>, replicas: usize) {
             loads.give(task, member);
         }
     }
-    // Every move lowers the sum of the squared loads, so this ends.
+    // The loop terminates, because every move lowers the sum of the squared loads.
     let mut moved = true;
     while std::mem::take(&mut moved) {
         for task in &mut tasks {
@@ -225,7 +230,7 @@ struct Loads<'a> {
     of: Vec<isize>,
     /// The (load, member) pairs of each process.
     by_process: Vec<BTreeSet<(isize, usize)>>,
-    /// The first pair of each process.
+    /// The least loaded member of each process, as a (load, member) pair.
     least: BTreeSet<(isize, usize)>,
 }
 
@@ -355,7 +360,8 @@ mod tests {
             changes in vec((0..4usize, 0..12usize, 0..3usize), 1..14),
         ) {
             let tasks = tasks.into_iter().map(|(count, is_stateful)| Tasks { count, is_stateful });
-            let (tasks, mut group) = (Vec::from_iter(tasks), Group::new());
+            let tasks = Vec::from_iter(tasks);
+            let mut group = Group::new();
             for (process, leaver, standbys) in changes {
                 if leaver < group.len() && group.len() > 1 {
                     group.remove(leaver);

@@ -1,17 +1,19 @@
 //! The graph of an application's processors, which its members send for display (KIP-1331).
 //!
-//! It is not stored: a new coordinator asks a member for it again.
+//! The description is not written to the log: a new coordinator asks a member for it again.
 
 use std::sync::Arc;
 
 use crate::{GroupError, Membership, Now, memory::heap};
 
-/// The largest description in memory, which has several thousand nodes.
+/// Maximum memory of a description, which is enough for several thousand nodes.
 const BYTES_MAX: usize = 4 << 20;
-/// How long a member has to send the description before another heartbeat is asked.
+/// How long a member has to send the description before the request is repeated to the next member
+/// that sends a heartbeat.
 const REQUEST_INTERVAL_MS: u64 = 30_000;
 
-/// The graph of a streams application's processors. It is only displayed, and no assignment depends on it.
+/// The graph of a streams application's processors. It is only displayed, and no assignment depends
+/// on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Description {
     /// The nodes by subtopology id.
@@ -27,7 +29,7 @@ pub struct Node {
     /// 1 for a source, 2 for a processor and 3 for a sink.
     pub kind: i8,
     pub source_topics: Vec<String>,
-    /// `None` also for a sink that chooses a topic for each record.
+    /// The topic of a sink. `None` for other nodes, and for a sink that chooses a topic per record.
     pub sink_topic: Option<String>,
     pub stores: Vec<String>,
     /// The names of the nodes that get this node's records.

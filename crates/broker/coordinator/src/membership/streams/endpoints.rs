@@ -24,7 +24,8 @@ pub type TopicPartitions = Vec<(String, Vec<i32>)>;
 /// The input partitions of every instance that has an endpoint.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Endpoints {
-    /// A non-negative hash of `partitions`, or 0 for none. Unlike a counter, it survives a failover.
+    /// A non-negative hash of `partitions`, or 0 for none. Unlike a counter, it survives a
+    /// failover.
     pub epoch: i32,
     /// The partitions of each endpoint's active tasks, and those of its standby tasks.
     pub partitions: Vec<(Endpoint, [TopicPartitions; 2])>,

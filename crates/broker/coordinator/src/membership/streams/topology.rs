@@ -8,11 +8,12 @@ use crate::{Role, Unit, Units};
 
 /// Maximum number of input partitions of a topology. It bounds the number of tasks.
 const PARTITIONS_MAX: i64 = 100_000;
-/// Maximum number of passes over the subtopologies. One suffices if writers precede their readers.
+/// Maximum number of passes over the subtopologies to derive partition counts. One pass suffices if
+/// each repartition topic's writer precedes its reader.
 const PASSES_MAX: usize = 32;
 /// Maximum length of a subtopology id, which responses repeat for each member.
 const ID_BYTES_MAX: usize = 255;
-/// Maximum number of topics that a status names.
+/// Maximum number of topic names in a status message.
 const NAMES_MAX: usize = 10;
 
 /// What the coordinator knows about an application's processing graph.
@@ -77,7 +78,7 @@ fn abbreviated(names: &[String]) -> String {
 
 type Counts = BTreeMap<String, i32>;
 
-/// A topology applied to the cluster's topics.
+/// The partition counts that result from applying a topology to the cluster's topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layout {
     /// The partition count that each topic has or needs; empty if they cannot be determined.
@@ -162,10 +163,10 @@ impl Topology {
         self.inputs().chain(outputs).collect()
     }
 
-    /// Checks the structure, whatever topics exist.
+    /// Checks the topology's structure, regardless of which topics exist.
     ///
     /// # Errors
-    /// The first rule that the topology violates.
+    /// Fails with the first rule that the topology violates.
     pub fn validate(&self) -> Result<(), TopologyError> {
         let subs = &self.subtopologies;
         let counts = self.propagate(&|_| 1);
@@ -179,7 +180,8 @@ impl Topology {
         } else if subs.iter().any(|sub| sub.inputs().next().is_none()) {
             Err(TopologyError::NoInput)
         } else if BTreeSet::from_iter(self.inputs()).len() < self.inputs().count() {
-            // Kafka Streams refuses to build this. It would multiply a topic's partitions into tasks.
+            // Kafka Streams refuses to build such a topology. Allowing it would let a few
+            // partitions create any number of tasks.
             Err(TopologyError::SharedInput)
         } else if self
             .inputs()
@@ -191,7 +193,8 @@ impl Topology {
         }
     }
 
-    /// Applies a valid topology. `existing` returns a topic's partition count, or 0 if it is absent.
+    /// Computes the partition counts of a valid topology. `existing` returns a topic's partition
+    /// count, or 0 if the topic does not exist.
     pub fn layout(&self, existing: &dyn Fn(&str) -> i32) -> Layout {
         let (partitions, problem) = match self.partition_counts(existing) {
             Ok(counts) => {
@@ -240,8 +243,9 @@ impl Topology {
         self.subtopologies.iter().flat_map(|sub| &sub.sources)
     }
 
-    /// Gives each repartition topic the task count of its first writer, as Kafka does. One known
-    /// input of the writer is enough, because a foreign-key join forms a cycle.
+    /// Gives each repartition topic the task count of the first subtopology that writes it, as
+    /// Kafka does. It is enough to know one input of that subtopology, because a foreign-key join
+    /// forms a cycle in which not all inputs can be known first.
     fn propagate(&self, existing: &dyn Fn(&str) -> i32) -> Counts {
         let internal = self.internal_topics().into_iter();
         let fixed = internal.filter_map(|(name, topic)| Some((name.clone(), topic.partitions?)));
@@ -271,7 +275,8 @@ fn absent<'a>(
     (!missing.is_empty()).then_some(missing)
 }
 
-/// Gives joined topics the count of those that cannot change, or else the largest of their counts.
+/// Gives co-partitioned topics the same partition count: that of the topics whose count is fixed,
+/// or else the largest count. Fails if two fixed counts differ.
 fn copartition(
     sub: &Subtopology,
     group: &BTreeSet<String>,

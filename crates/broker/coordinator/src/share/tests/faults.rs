@@ -17,7 +17,7 @@ use crate::{
 
 const LOG_END: i64 = 60;
 
-/// The log has batches of four records. Every third is aborted or was removed by compaction.
+/// The log has batches of four records. Every third batch is aborted or was removed by compaction.
 fn is_deliverable(offset: i64) -> bool {
     offset / 4 % 3 != 1
 }
@@ -31,11 +31,11 @@ fn read(offsets: &Range<Offset>) -> Vec<LogBatch> {
     batches.take(3).collect()
 }
 
-/// A response that waits for its ticket.
+/// A response that waits for a sync with the coordinator.
 enum Waiting {
-    /// Whether the record's acceptance had succeeded before the acquisition.
+    /// A delivered record. The flag says whether its acceptance had already succeeded.
     Delivery(bool),
-    /// The offset, and the number of resets before the acknowledgement.
+    /// An acknowledgement: the accepted offset, and the number of offset resets before it.
     Acceptance(i64, usize),
 }
 
@@ -43,7 +43,7 @@ enum Waiting {
 struct Broker {
     leader: ShareLeader,
     epoch: LeaderEpoch,
-    /// The sync in flight, and then its result.
+    /// The sync with the coordinator: `Err` holds the request in flight, and `Ok` its result.
     sync: Option<Result<Option<SyncResult>, SyncItem>>,
     waiting: Vec<(SyncTicket, Waiting)>,
     locks: BTreeMap<i64, (SessionId, MonotonicMs)>,
@@ -56,7 +56,7 @@ struct Coordinator {
 }
 
 impl Coordinator {
-    /// A `fault` of 0 loses the write, and 1 commits it after it has timed out.
+    /// Performs a write. A `fault` of 0 loses the write, and 1 commits it after it has timed out.
     fn write<T>(
         &mut self,
         fault: u8,
@@ -168,7 +168,7 @@ impl World {
                     .insert(offset, (session, now.plus_ms(RULES.lock_duration_ms)));
                 assert!(
                     held.is_none_or(|(_, until)| until <= now),
-                    "share-group-delivery: {offset} has two locks"
+                    "offset {offset} has two locks"
                 );
                 let ticket = broker.leader.request_sync(id(0));
                 broker
@@ -212,7 +212,8 @@ impl World {
         }
     }
 
-    /// Moves a broker's sync one step: to the network, to the coordinator, or back.
+    /// Advances a broker's sync by one step: sends the request, delivers it to the coordinator, or
+    /// returns the result.
     fn sync(&mut self, at: usize, fault: u8) {
         let broker = &mut self.brokers[at];
         match broker.sync.take() {
@@ -229,7 +230,7 @@ impl World {
             let result = broker.leader.poll(*ticket);
             match (result, waiting) {
                 (Some(Ok(())), Waiting::Delivery(was_accepted)) => {
-                    assert!(!was_accepted, "share-group-delivery")
+                    assert!(!was_accepted, "an accepted record was delivered again")
                 }
                 (Some(Ok(())), Waiting::Acceptance(offset, resets)) if *resets == self.resets => {
                     self.accepted.extend([offset])
@@ -274,12 +275,12 @@ proptest! {
         }
         prop_assert_eq!(world.coordinator.committed[&id(0)].start_offset.get(), LOG_END);
         let expected: BTreeSet<i64> = (0..LOG_END).filter(|at| is_deliverable(*at)).collect();
-        prop_assert_eq!(world.handled, expected, "share-group-delivery");
+        prop_assert_eq!(world.handled, expected, "every deliverable record must be handled");
     }
 }
 
 #[test]
-fn a_load_completes_a_deletion_that_has_failed() {
+fn loading_a_share_partition_completes_a_deletion_whose_write_failed() {
     let mut coordinator = Coordinator::default();
     let topics = TestTopics::default();
     coordinator.write(2, |write| {

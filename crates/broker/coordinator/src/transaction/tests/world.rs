@@ -127,7 +127,7 @@ impl World {
         self.responses[&token].clone()
     }
 
-    /// Completes the oldest write. A committed record goes through its binary format.
+    /// Completes the oldest write. A committed record is encoded and decoded, to test its format.
     pub(super) fn finish_write(&mut self, result: Result<(), CoordinatorError>) {
         let (token, records) = self.writes.pop_front().unwrap();
         for record in records.into_iter().filter(|_| result.is_ok()) {
