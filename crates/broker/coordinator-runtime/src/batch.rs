@@ -26,13 +26,14 @@ pub struct WriteTransaction {
 
 pub(crate) struct Batch<R> {
     pub(crate) encoded: ProduceEntry,
-    /// One entry per offset of the batch, to be applied once the batch is committed.
+    /// One entry per offset of the batch. The state machine applies them once the batch is
+    /// committed.
     pub(crate) entries: Vec<Entry<R>>,
     /// The writes with records in this batch, in order. A write may span consecutive batches.
     pub(crate) tokens: Vec<PersistToken>,
 }
 
-/// Builds the batches of one partition for one step, in log order.
+/// Builds the batches that one partition appends in one step of the runtime, in log order.
 pub(crate) struct Batcher<S: StateMachine> {
     id: PartitionId,
     leader_epoch: LeaderEpoch,
@@ -136,8 +137,8 @@ impl<S: StateMachine> Batcher<S> {
     }
 }
 
-/// Returns the acks for writes: callers get a response only after replication (guarantee
-/// `committed-offsets-survive`).
+/// Returns `acks=all` for the coordinator's writes, so that callers get a response only after
+/// replication (guarantee `committed-offsets-survive`).
 pub(crate) fn acks() -> Acks {
     if active(Mutant::CommitBeforeReplication) {
         Acks::Leader

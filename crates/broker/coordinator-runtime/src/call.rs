@@ -14,17 +14,20 @@ use crate::{
     machine::{Context, StateMachine},
 };
 
-/// One operation of a coordinator. Implementing this trait makes it callable through every driver.
+/// One operation of a coordinator, such as a heartbeat or an offset commit. A type that implements
+/// this trait can be run both by the tokio service and by the simulator.
 pub trait Call<S: StateMachine>: Send + 'static {
     type Response: Send + 'static;
 
-    /// Whether a deposed leader must not return success (guarantee `epoch-fencing`). If set, a
-    /// success produced in the step that served the call waits for a leadership confirmation. A
-    /// later reply is sent directly, so it must follow a committed write.
+    /// Whether a leader that has been replaced must be kept from returning success (guarantee
+    /// `epoch-fencing`). If true, a successful response that is ready in the same step as the call
+    /// is held until the leadership is confirmed. A reply from a later step is sent at once, so the
+    /// state machine must emit such a reply only after a committed write.
     const CONFIRM_LEADERSHIP: bool;
 
-    /// Returns whether a successful response only reports that nothing has changed. A recent
-    /// leadership confirmation is then enough: a deposed leader can merely delay the next change.
+    /// Returns whether a successful response only reports that nothing has changed. Such a response
+    /// may rely on a recent leadership confirmation instead of a new one: if the leader has been
+    /// replaced since then, the client merely learns of the next change later.
     fn reports_no_change(_response: &Self::Response) -> bool {
         false
     }
@@ -35,7 +38,7 @@ pub trait Call<S: StateMachine>: Send + 'static {
     /// Checks the call before it is routed, so that every broker rejects it with the same error.
     ///
     /// # Errors
-    /// The call is invalid regardless of the coordinator's state.
+    /// Fails if the call is invalid regardless of the coordinator's state.
     fn validate(&self) -> Result<(), S::Error> {
         Ok(())
     }
@@ -66,7 +69,8 @@ type CallResult<S, T> = Result<T, <S as StateMachine>::Error>;
 pub enum Served<S: StateMachine, T> {
     /// The response is available now.
     Done(CallResult<S, T>),
-    /// The state machine will emit a reply; the function extracts the response from it.
+    /// The state machine will emit a reply later. The function extracts the call's response from
+    /// that reply, and returns `None` for a reply of another kind.
     Deferred(fn(S::Reply) -> Option<CallResult<S, T>>),
 }
 
@@ -81,14 +85,16 @@ macro_rules! deferred {
     };
 }
 
-/// The receiving end of a call's response. A dropped request yields `NotAvailable`.
+/// The receiving end of a call's response. If the request is dropped without a response, the result
+/// is `NotAvailable`.
 pub struct PendingResponse<T, E>(oneshot::Receiver<Result<T, E>>);
 
 impl<T, E: From<CoordinatorError>> PendingResponse<T, E> {
     /// Returns the response without waiting, or `None` if it has not arrived yet.
     ///
     /// # Errors
-    /// The call's own error, or `NotAvailable` if the request was dropped or the response was already taken.
+    /// Fails with the call's own error, or with `NotAvailable` if the request was dropped or the
+    /// response was already taken.
     pub fn take(&mut self) -> Option<Result<T, E>> {
         match self.0.try_recv() {
             Ok(response) => Some(response),
@@ -165,7 +171,7 @@ impl<S: StateMachine> Request<S> {
     }
 }
 
-/// A withheld response.
+/// A response that is held back until the partition's leadership has been confirmed.
 pub(crate) struct Unconfirmed {
     /// Sends the response or, if called with an error, that error.
     pub(crate) send: Box<dyn FnOnce(Result<(), CoordinatorError>) + Send>,
@@ -173,7 +179,8 @@ pub(crate) struct Unconfirmed {
     pub(crate) reports_no_change: bool,
 }
 
-/// A call that waits for its reply. Calling it responds, unless leadership must be confirmed first.
+/// A callback that turns the state machine's deferred reply into the call's response. It sends the
+/// response, or returns it unsent if the leadership must be confirmed first.
 pub(crate) type Waiter<R> =
     Box<dyn FnOnce(Result<R, CoordinatorError>) -> Option<Unconfirmed> + Send>;
 

@@ -6,8 +6,8 @@
 //! replayed.
 //!
 //! A checkpoint is encoded in slices while records keep arriving, so it may contain records from
-//! after its position. Replaying those again is harmless: the last record of a key wins, and nothing
-//! is served until the whole log is applied (guarantee `committed-offsets-survive`).
+//! after its position. Replaying those records again is harmless: the last record of a key wins,
+//! and nothing is served until the whole log is applied (guarantee `committed-offsets-survive`).
 //!
 //! # Invariant
 //! A checkpoint is used only if its topic id matches, its position lies within the log, and the
@@ -115,12 +115,14 @@ pub(crate) struct Draft {
     /// The encoded records of the transactions open at the checkpoint's position. They are captured
     /// up front, because a marker that is replayed after that position needs them.
     open_transactions: Vec<u8>,
-    /// The last coordinator key that was encoded.
+    /// The last coordinator key (a group id, for example) that was encoded. The next slice starts
+    /// after this key.
     after: Option<String>,
 }
 
 impl Draft {
-    /// Starts a checkpoint. Returns `None` if the position has no leader epoch to validate it by.
+    /// Starts a checkpoint. Returns `None` if an open transaction cannot be encoded, or if the
+    /// position has no leader epoch, which is needed to check the checkpoint against the log.
     pub(crate) fn begin<S: StateMachine>(
         id: PartitionId,
         position: Position,
@@ -146,8 +148,8 @@ impl Draft {
         })
     }
 
-    /// Encodes the next slice. Returns whether the checkpoint is complete, or `None` if the state is
-    /// too large to encode.
+    /// Encodes the next slice. Returns whether the checkpoint is complete, or `None` if the state
+    /// is too large to encode.
     pub(crate) fn add<S: StateMachine>(&mut self, machine: &S) -> Option<bool> {
         let end = self.bytes.len() + SLICE_BYTES;
         while self.bytes.len() < end {
@@ -365,7 +367,7 @@ mod tests {
         assert_eq!(
             read::<Coordinator>(&OsFiles, dir.path(), id(2)),
             None,
-            "epoch-fencing"
+            "a checkpoint of another partition must be ignored"
         );
     }
 

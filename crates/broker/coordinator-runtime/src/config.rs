@@ -8,13 +8,15 @@ pub struct RuntimeConfig {
     pub batch_bytes_max: usize,
     /// How long a write waits for replication before it fails.
     pub write_timeout_ms: u64,
-    /// The names of the ledgers of stored and of active state, for [`ottla_coordinator::StateBudget`].
+    /// The resource names under which [`ottla_coordinator::StateBudget`] reports the memory of
+    /// stored state and of active state, in this order.
     pub resources: [&'static str; 2],
-    /// `ottla.state.bytes.max`.
+    /// The memory limit for the coordinator's state on this broker (`ottla.state.bytes.max`).
     pub state_bytes_max: usize,
     pub expiry_interval_ms: u64,
     pub checkpoint_interval_ms: u64,
-    /// Minimum number of new records that justifies a checkpoint.
+    /// A partition is checkpointed only if it has applied at least this many records since its last
+    /// checkpoint.
     pub checkpoint_records_min: i64,
 }
 
@@ -25,7 +27,8 @@ pub struct TopicSpec {
     pub partitions: i32,
     /// The replication factor; `None` means min(3, registered brokers).
     pub replication_factor: Option<i16>,
-    /// Without a replication factor, creation waits up to 30 s for this many brokers to register.
+    /// If no replication factor is set, the creation of the topic waits up to 30 s for this many
+    /// brokers to register.
     pub brokers_expected: usize,
     /// The topic's `segment.bytes`.
     pub segment_bytes: u64,

@@ -46,7 +46,7 @@ impl GroupsHandle {
     /// Lists the groups that this broker coordinates and that `keep` accepts.
     ///
     /// # Errors
-    /// See [`Handle::scan`].
+    /// Fails as [`Handle::scan`] does.
     pub async fn list(
         &self,
         keep: impl Fn(&GroupListing) -> bool,

@@ -23,16 +23,18 @@ use crate::{
 /// How long a request waits for space in a full inbox before it fails with `NotAvailable`.
 const INBOX_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of calls of one [`Handle::call_all`] in flight: a sixteenth of the inbox.
+/// Maximum number of calls that one [`Handle::call_all`] has in flight: a sixteenth of the inbox.
 const CALLS_MAX: usize = 128;
 
-/// What one partition adds to a page of a listing, counting 64 bytes for each row besides its key.
+/// How many bytes one partition contributes to a page of [`Handle::visit_rows`]. A row counts as
+/// the length of its key plus 64 bytes.
 const PAGE_BYTES: usize = 32 << 10;
 
 /// Rows with their coordinator keys, in key order.
 pub type Rows<'a, T> = Box<dyn Iterator<Item = (String, T)> + 'a>;
 
-/// Asks the service to wait until the deadline, and to send what ends the wait sooner when dropped.
+/// Asks the service to pause until the given deadline. The service replies with a sender, and
+/// resumes early when that sender is dropped.
 pub(crate) type PauseRequest = (Instant, oneshot::Sender<oneshot::Sender<()>>);
 
 /// A cloneable handle to a coordinator service. Dropping a call's future does not cancel the call.
@@ -64,7 +66,8 @@ impl<S: StateMachine> Handle<S> {
     /// Returns the broker that coordinates `key`, creating the internal topic if it is missing.
     ///
     /// # Errors
-    /// `NotAvailable` until the topic exists and the key's partition has an unfenced leader.
+    /// Fails with `NotAvailable` until the topic exists and the key's partition has an unfenced
+    /// leader.
     pub async fn find_coordinator(
         &self,
         key: &str,
@@ -77,7 +80,7 @@ impl<S: StateMachine> Handle<S> {
     /// Runs a call on this broker's coordinator for the call's key.
     ///
     /// # Errors
-    /// The state machine rejects the call, or the runtime fails it with a [`CoordinatorError`].
+    /// Fails if the state machine rejects the call, or with a [`CoordinatorError`] of the runtime.
     pub async fn call<C: Call<S>>(&self, call: C) -> Result<C::Response, S::Error> {
         let (request, response) = Request::call(call);
         self.send(request, response).await
@@ -87,7 +90,7 @@ impl<S: StateMachine> Handle<S> {
     /// `tenant-fairness`).
     ///
     /// # Errors
-    /// See [`Handle::call`].
+    /// Fails as [`Handle::call`] does.
     pub async fn call_as<C: Call<S>>(
         &self,
         tenant: &Tenant,
@@ -97,8 +100,8 @@ impl<S: StateMachine> Handle<S> {
         self.send(request, response).await
     }
 
-    /// Runs calls in concurrent chunks, so that others are served in between. Returns the results
-    /// in order.
+    /// Runs the calls in chunks of concurrent calls, so that other clients are served between the
+    /// chunks. Returns the results in order.
     ///
     /// # Errors
     /// Each call fails on its own, as in [`Handle::call`]. A failure does not stop the later calls.
@@ -115,7 +118,8 @@ impl<S: StateMachine> Handle<S> {
     /// Concatenates the results of `read` over all partitions that this broker coordinates.
     ///
     /// # Errors
-    /// `LoadInProgress` while any partition is loading; `NotAvailable` if overloaded or stopped.
+    /// Fails with `LoadInProgress` while any partition is loading, and with `NotAvailable` if the
+    /// service is overloaded or stopped.
     pub async fn scan<T: Send + 'static>(
         &self,
         read: impl FnMut(&S) -> Vec<T> + Send + 'static,
@@ -124,11 +128,11 @@ impl<S: StateMachine> Handle<S> {
         self.send(request, response).await
     }
 
-    /// Returns the offset up to which each partition that this broker serves has applied its log. A write
-    /// that timed out can commit later, and is applied only some time after that.
+    /// Returns the offset up to which each partition that this broker serves has applied its log. A
+    /// write that timed out can commit later, and is applied only some time after that.
     ///
     /// # Errors
-    /// `NotAvailable` if overloaded or stopped.
+    /// Fails with `NotAvailable` if the service is overloaded or stopped.
     pub async fn applied(&self) -> Result<BTreeMap<PartitionId, Offset>, S::Error> {
         let (request, response) = Request::applied();
         self.send(request, response).await
@@ -138,7 +142,7 @@ impl<S: StateMachine> Handle<S> {
     /// pages, so that calls are served in between. `rows` returns a partition's rows after a key.
     ///
     /// # Errors
-    /// See [`Handle::scan`].
+    /// Fails as [`Handle::scan`] does.
     pub async fn visit_rows<T: Send + 'static>(
         &self,
         rows: for<'a> fn(&'a S, Option<&str>) -> Rows<'a, T>,
@@ -175,15 +179,17 @@ impl<S: StateMachine> Handle<S> {
         }
     }
 
-    /// Stops the coordinator from deciding anything, until the result is dropped or `until` passes.
-    /// Its earlier writes are in the broker's mailboxes by then. Returns `None` if it does not pause.
+    /// Pauses the coordinator, so that it serves no call and fires no timer, until the returned
+    /// guard is dropped or `until` passes. When this returns, all earlier writes of the coordinator
+    /// are in the shards' mailboxes. Returns `None` if the service cannot be paused now.
     pub async fn pause(&self, until: Instant) -> Option<impl Send + use<S>> {
         let (sender, paused) = oneshot::channel();
         self.pauses.try_send((until, sender)).ok()?;
         paused.await.ok()
     }
 
-    /// Returns the memory of stored and of active state, on leaders and standbys.
+    /// Returns the memory usage of stored state and of active state, in this order, summed over
+    /// leaders and standbys.
     pub fn usage(&self) -> [Usage; 2] {
         self.budget.usage()
     }

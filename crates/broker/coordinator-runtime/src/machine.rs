@@ -39,8 +39,9 @@ pub trait StateMachine: Sized + Send + 'static {
     /// The coordinator's name in log lines. Its checkpoint file is `NAME.checkpoint`.
     const NAME: &'static str;
     const CHECKPOINT_FORMAT: ottla_format::Format;
-    /// Whether a timer fires only after the leadership has been confirmed. A replaced leader hears
-    /// from no client, and what it concludes from that silence commits if it is elected again.
+    /// Whether a timer fires only after the leadership has been confirmed. A leader that has been
+    /// replaced receives no heartbeats, so it would expire healthy members. The records of those
+    /// expirations could be committed if the same broker is elected again.
     const CONFIRMS_TIMERS: bool = false;
 
     type Config: Send + 'static;
@@ -58,11 +59,12 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Creates the state of an empty partition, which charges its memory to `budget`.
     fn new(config: &Self::Config, budget: StateBudget) -> Self;
 
-    /// Names the tenant of the call that is served next, or `None` once it has been served.
+    /// Sets the tenant of the call that is served next. Called with `None` after the call.
     fn set_caller(&mut self, _caller: Option<Tenant>) {}
 
-    /// Returns whether an error is fatal for the client. A deposed leader must not return such an
-    /// error from its stale state, so the leadership is confirmed as for a success.
+    /// Returns whether an error is fatal for the client. A leader that has been replaced must not
+    /// return such an error from its stale state, so the error waits for a leadership confirmation
+    /// as a success does.
     fn is_fatal(_error: &Self::Error) -> bool {
         false
     }
@@ -73,7 +75,7 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Decodes a record. Returns `Ok(None)` for a record type that this version does not know.
     ///
     /// # Errors
-    /// The record is malformed. The runtime logs and skips it.
+    /// Fails if the record is malformed. The runtime then logs and skips the record.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, impl Display>;
 
     /// Applies a committed entry, including those that this state machine wrote itself.
@@ -104,14 +106,15 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Starts serving: this broker leads the partition in `epoch` and has replayed its log.
     fn activate(&mut self, cx: Context<'_>, epoch: LeaderEpoch);
 
-    /// Stops serving, and drops all timers and uncommitted state. The runtime fails the calls that
-    /// get no reply from this with `NotCoordinator`.
+    /// Stops serving, and drops all timers and uncommitted state. The runtime then fails every call
+    /// that still has no reply with `NotCoordinator`.
     fn deactivate(&mut self);
 
     /// Removes and returns the effects emitted since the last call, in order.
     fn take_effects(&mut self) -> Vec<Effect<Self::Record, Self::Reply, Self::Outbound>>;
 
-    /// Moves what has happened since the last call to the history of events. Called with the effects.
+    /// Records what has happened since the last call, such as rebalances, in the event history.
+    /// Called after the effects have been performed.
     fn report(&mut self, _config: &Self::Config) {}
 
     /// Handles the result of an [`Effect::Persist`]. On success its records are already applied.

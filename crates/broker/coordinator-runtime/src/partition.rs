@@ -26,7 +26,8 @@ use self::{responses::Responses, state::ReplayedState, writes::Writes};
 
 /// Delay before a failed log read is retried.
 const READ_BACKOFF_MS: u64 = 100;
-/// The least time between two leadership confirmations for timers, whose periods clients choose.
+/// The minimum interval between two leadership confirmations that timers start. Clients choose the
+/// timeouts, so without this limit they could cause any number of confirmations.
 const CONFIRM_INTERVAL_MS: u64 = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,7 +171,8 @@ impl<S: StateMachine> Partition<S> {
         }
     }
 
-    /// Returns when [`Partition::fire_timers`] has work, unless a confirmation ends first.
+    /// Returns the time at which [`Partition::fire_timers`] must next be called. Returns `None` if
+    /// there is no timer, or if the next timer waits for a leadership confirmation in flight.
     pub(crate) fn next_deadline(&self) -> Option<MonotonicMs> {
         let deadline = self.active()?.next_deadline()?;
         if self.may_fire(deadline) {
@@ -252,7 +254,8 @@ impl<S: StateMachine> Partition<S> {
         }
     }
 
-    /// Handles an append's result. Returns true if the log must be read.
+    /// Handles an append's result. Returns true if the log must be read, because earlier records or
+    /// a transaction marker have not been applied yet.
     pub(crate) fn on_appended(
         &mut self,
         env: &Env<S>,
@@ -264,7 +267,8 @@ impl<S: StateMachine> Partition<S> {
         self.writes.has_gap() || self.awaits_marker()
     }
 
-    /// Returns whether this partition is serving and has records that wait for a marker.
+    /// Returns whether this partition is serving and has records that wait for a transaction
+    /// marker.
     pub(crate) fn awaits_marker(&self) -> bool {
         self.active().is_some_and(S::awaits_marker)
     }
@@ -278,7 +282,8 @@ impl<S: StateMachine> Partition<S> {
     pub(crate) fn on_confirmed(&mut self, ticket: Ticket, leads: bool) {
         let was_awaited = self.responses.finish_confirmation(ticket, leads);
         if was_awaited && !leads && S::CONFIRMS_TIMERS {
-            // Calls would wait for timers that do not fire, or for a second confirmation (guarantee
+            // This broker is no longer the leader. Fail the waiting calls now: otherwise they would
+            // wait for timers that no longer fire, or for a second confirmation (guarantee
             // `groups-stabilize`).
             self.responses.reject_all();
         }

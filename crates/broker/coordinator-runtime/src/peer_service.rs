@@ -20,10 +20,11 @@ use crate::{
     transactions::TransactionsHandle,
 };
 
-/// Serves a call of a higher layer, and returns the reply; `None` if the call is malformed or fails.
+/// A handler for calls from other brokers that a higher layer (backup, mirroring) provides. It
+/// returns the reply, or `None` if the call is malformed or fails.
 pub type Serve<C, R> = Arc<dyn Fn(C) -> BoxFuture<'static, Option<R>> + Send + Sync>;
 
-/// Serves a call whose messages the higher layer decodes and encodes itself.
+/// A handler for calls from other brokers that decodes the call and encodes the reply itself.
 pub type ServeEncoded = Serve<Bytes, Bytes>;
 
 /// Returns the gRPC service that must be served on the inter-broker listener.
@@ -72,7 +73,8 @@ impl Peer for PeerService {
 }
 
 impl PeerService {
-    /// A malformed call, or one of a later release, gets an empty reply, which fails only that call.
+    /// Serves one call from another broker. A call that is malformed, or that only a later release
+    /// knows, gets an empty reply, which fails that call but not the stream.
     async fn serve(self, call: Result<Call, Status>) -> Result<Reply, Status> {
         let Call { id, body } = call?;
         let numbers = |outcomes: Option<Vec<Outcome>>| {

@@ -22,7 +22,8 @@ use ottla_rpc::{
 use ottla_types::BrokerId;
 
 pub(crate) const CALLS_MAX: usize = 8_192;
-/// Maximum size of one call or reply. It fits the lag of half a million committed offsets.
+/// Maximum size of one call or reply. A reply with the consumer lag of half a million committed
+/// offsets fits.
 pub(crate) const CALL_BYTES_MAX: usize = 64 << 20;
 /// The connect timeout, and the interval and timeout of HTTP/2 pings.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,7 +38,8 @@ struct Stream {
     last_id: u64,
 }
 
-/// One stream to each other broker. Bulk calls use a set of their own, to delay no transaction.
+/// One call stream to each other broker. Large calls, such as those for statistics, use a separate
+/// `PeerStreams`, so that they do not delay transactions.
 pub struct PeerStreams {
     pub(crate) broker: BrokerHandle,
     pub(crate) stop: CancellationToken,
@@ -47,7 +49,7 @@ pub struct PeerStreams {
 }
 
 impl PeerStreams {
-    /// Creates the set without opening a stream.
+    /// Creates a `PeerStreams` without opening a stream. Each stream is opened by its first call.
     pub fn new(broker: BrokerHandle) -> PeerStreams {
         PeerStreams {
             broker,
@@ -161,7 +163,8 @@ impl PeerStreams {
     }
 }
 
-/// An empty reply, as to a call that the peer does not know, is a failure of every item.
+/// Returns the `count` outcomes in a reply. If the reply has another number of outcomes, for
+/// example none because the peer does not know the call, every item gets [`Outcome::Retry`].
 fn outcomes_of(reply: &Reply, count: usize) -> Vec<Outcome> {
     Some(Vec::from_iter(reply.outcomes()))
         .filter(|outcomes| outcomes.len() == count)

@@ -38,9 +38,10 @@ const POLL_IDLE_MS: u64 = 200;
 /// Interval at which the local replicas are polled while a partition is loading.
 const POLL_LOADING_MS: u64 = 5;
 const METRICS_INTERVAL_MS: u64 = 2_000;
-/// The latest time of the first scan for expired state, so that frequent restarts do not prevent it.
+/// The first scan for expired state runs at most this long after the start, so that a broker that
+/// restarts more often than the expiry interval still expires state.
 const FIRST_EXPIRY_MS: u64 = 600_000;
-/// Minimum interval between two log lines about one tenant that is over its limit.
+/// Minimum interval between log lines about tenants that exceed their share of state memory.
 const REFUSAL_LOG_MS: u64 = 30_000;
 /// A wake-up that is late by more than this counts as a process stall.
 const STALL_MS: u64 = 1_000;
@@ -149,7 +150,7 @@ impl<S: StateMachine> Runtime<S> {
         &self.env.config.topic
     }
 
-    /// Lets no state expire while `is_held` returns true.
+    /// Suspends the expiry of state, such as old offsets, for as long as `is_held` returns true.
     #[must_use]
     pub fn hold_expiry(mut self, is_held: impl Fn() -> bool + Send + 'static) -> Self {
         self.is_expiry_held = Box::new(is_held);

@@ -34,10 +34,12 @@ use crate::{
 
 /// Capacity of the request inbox. The requests' memory is charged to their client connections.
 const INBOX_REQUESTS_MAX: usize = 2_048;
-/// Maximum number of requests served in one step. Their records share an append.
+/// Maximum number of requests served in one step of the runtime. The records that these requests
+/// write are appended together.
 const STEP_REQUESTS_MAX: usize = 512;
 
-/// The running tasks of one kind of coordinator on a broker, with the means to call and to stop them.
+/// A running coordinator service (groups or transactions) on one broker. It owns the service's
+/// tasks and provides the handle for calls.
 pub struct Service<S: StateMachine> {
     handle: Handle<S>,
     tasks: TaskGroup,
@@ -53,8 +55,8 @@ impl<S: StateMachine> Service<S> {
         Service::start_with_sender(broker, config, shutdown, |never| match never {})
     }
 
-    /// Starts a coordinator whose outbound requests are performed by `send`. Its futures keep
-    /// running after a leadership change, so each needs its own timeout.
+    /// Starts a coordinator whose outbound requests are performed by `send`. The futures that
+    /// `send` returns keep running after a leadership change, so each needs its own timeout.
     #[must_use]
     pub fn start_with_sender(
         broker: BrokerHandle,
@@ -114,7 +116,8 @@ impl<S: StateMachine> Runtime<S> {
 }
 
 impl Ticket {
-    /// Performs [`Work::Append`]. The batch is enqueued before this returns, so appends keep their order.
+    /// Performs [`Work::Append`]. The batch is enqueued before this returns, so appends keep their
+    /// order.
     pub fn append<S: StateMachine>(
         self,
         broker: &BrokerHandle,
@@ -148,7 +151,9 @@ impl Ticket {
 }
 
 impl<S: StateMachine> Handle<S> {
-    /// Creates a handle for a driver of `runtime`, which must pass it the requests. It cannot pause.
+    /// Creates a handle and the receiver of its requests, for a custom driver such as the
+    /// simulator's. The driver must pass the requests to `runtime`. [`Handle::pause`] has no effect
+    /// on this handle.
     pub fn new(
         broker: BrokerHandle,
         runtime: &Runtime<S>,
@@ -178,8 +183,9 @@ struct Driver<S: StateMachine> {
     metrics: Arc<Mutex<S::Metrics>>,
     /// Appends, leadership confirmations and outbound requests in flight.
     in_flight: FuturesUnordered<BoxFuture<'static, Event<S>>>,
-    /// Only the first runs. Reading all checkpoints at once would take several times the memory of
-    /// the state, and the allocator would keep much of it.
+    /// Queued checkpoint reads, of which only the one at the front runs. Reading all checkpoints at
+    /// once would take several times the memory of the state, and the allocator would keep much of
+    /// that memory.
     disk_reads: VecDeque<BoxFuture<'static, Event<S>>>,
     disk_writes: FuturesUnordered<BoxFuture<'static, Event<S>>>,
     tail: Option<BoxFuture<'static, Event<S>>>,
@@ -283,7 +289,8 @@ async fn tail<S: StateMachine>(broker: BrokerHandle, read: TailRead) -> Event<S>
     Event::Tailed(decoded.unwrap_or_default())
 }
 
-/// Not generic, so that the broker's fetch is compiled once for all kinds of coordinator.
+/// Fetches from the local broker. This function is not generic, so that the broker's fetch code is
+/// compiled once instead of once per kind of coordinator.
 fn fetch(broker: BrokerHandle, request: FetchRequest) -> BoxFuture<'static, Vec<FetchResult>> {
     Box::pin(async move { broker.fetch(request).await })
 }
@@ -292,7 +299,8 @@ fn fetch(broker: BrokerHandle, request: FetchRequest) -> BoxFuture<'static, Vec<
 struct Clock(Instant);
 
 impl Clock {
-    /// Starts at a common tick, so that the runtime's polls fall together with other periodic work.
+    /// Starts the clock at a tick of the process-wide one-second timer, so that the runtime's polls
+    /// wake the process at the same moments as other periodic work.
     fn new() -> Clock {
         let second = Duration::from_secs(1);
         Clock(ottla_tasks::next_tick(second) - second)

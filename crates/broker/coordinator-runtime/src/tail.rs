@@ -176,8 +176,9 @@ fn decode_batch<S: StateMachine>(
     if !check_crc(batch) {
         return Err(BatchError::Crc);
     }
-    // The CRC is valid, so this is not disk damage (guarantee `corruption-detected`). Skip an
-    // undecodable batch, because stopping at it would block the partition permanently.
+    // The CRC is valid, so a batch that cannot be decoded was not damaged on disk (guarantee
+    // `corruption-detected`). Skip such a batch, because stopping at it would block the partition
+    // permanently.
     let entries = decode_entries::<S>(id, header, batch).unwrap_or_else(|error| {
         error!(partition = %id, offset = header.base_offset, %error, "skipped invalid batch");
         Vec::new()
@@ -191,8 +192,8 @@ fn decode_batch<S: StateMachine>(
     })
 }
 
-/// Decodes the entries of a batch. Only valid records are collected, because a small compressed
-/// batch can hold millions of invalid ones (guarantee `bounded-resources`).
+/// Decodes the entries of a batch. Invalid records are only counted, and logged in one line,
+/// because a small compressed batch can hold millions of them (guarantee `bounded-resources`).
 fn decode_entries<S: StateMachine>(
     id: PartitionId,
     header: &BatchHeader,
@@ -240,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replay_does_not_pass_a_corrupt_batch() {
+    fn a_replay_stops_at_a_corrupt_batch() {
         let id = PartitionId {
             topic_id: TopicId::new(uuid::Uuid::from_u128(9)).unwrap(),
             partition: PartitionIndex(0),

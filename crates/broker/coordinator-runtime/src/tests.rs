@@ -1,4 +1,5 @@
-//! Races within one step of the runtime. The simulator's scenarios test it on brokers.
+//! Tests of races within one step of the runtime. The simulator's scenarios test the runtime on
+//! whole brokers.
 
 use std::{convert::Infallible, fmt::Display, sync::Arc};
 

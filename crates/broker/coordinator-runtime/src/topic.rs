@@ -78,8 +78,9 @@ impl TopicSpec {
 pub(crate) struct InternalTopic {
     broker: BrokerHandle,
     pub(crate) spec: TopicSpec,
-    /// Held by the request that is creating the topic. Concurrent requests fail and are retried.
-    /// It holds the warning of the last attempt, which clients repeat for as long as an outage lasts.
+    /// Locked by the request that is creating the topic. Concurrent requests fail, and their
+    /// clients retry. The value is the warning that the last attempt logged, so that the retries of
+    /// clients during an outage do not repeat it.
     creating: Mutex<Option<&'static str>>,
     first_requested: OnceLock<Instant>,
 }
@@ -182,7 +183,8 @@ enum CreationError {
 }
 
 impl CreationError {
-    /// Returns the log message, which is not repeated while it stays the same.
+    /// Returns the log message for this error. Consecutive attempts with the same message log it
+    /// only once.
     fn warning(&self) -> &'static str {
         match self {
             CreationError::Controller(_) => "internal topic creation failed",

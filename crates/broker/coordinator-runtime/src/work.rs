@@ -22,7 +22,8 @@ pub struct Ticket {
     pub(crate) number: u64,
 }
 
-/// An input to the coordinator runtime: new metadata, requests, a timer, or the result of its own I/O.
+/// An input to the coordinator runtime: new metadata, requests, a timer, or the result of its own
+/// I/O.
 pub enum Event<S: StateMachine> {
     Image(Arc<Image>),
     /// The result of a [`Work::Append`].

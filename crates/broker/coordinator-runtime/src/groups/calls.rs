@@ -137,7 +137,8 @@ impl Call<Coordinator> for CommitRequest {
     }
 }
 
-/// Commits offsets for a mirror. Only a [`CommitKind::Rewind`] is accepted in a group with members.
+/// Commits offsets that a mirror copies from its source cluster. In a group that has members, only
+/// a [`CommitKind::Rewind`] is accepted.
 pub struct MirroredCommit(pub CommitRequest, pub CommitKind);
 
 impl Call<Coordinator> for MirroredCommit {
@@ -225,7 +226,8 @@ impl Call<Coordinator> for TopicHeartbeat {
 
 /// A StreamsGroupHeartbeat request (KIP-1071).
 pub struct StreamsHeartbeat {
-    /// The fields that all group types have, without the owned units.
+    /// The heartbeat fields that all group types share. The tasks that the member owns are in
+    /// `request` instead.
     pub member: MemberHeartbeat,
     pub request: StreamsRequest,
 }

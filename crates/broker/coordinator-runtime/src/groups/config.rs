@@ -31,18 +31,20 @@ pub struct GroupsConfig {
     pub offsets_topic_partitions: i32,
     /// `offsets.topic.replication.factor`; `None` is min(3, registered brokers).
     pub offsets_topic_replication_factor: Option<i16>,
-    /// Without a replication factor, topic creation waits up to 30 s for this many brokers.
+    /// If no replication factor is set, the creation of the offsets topic waits up to 30 s for this
+    /// many brokers to register.
     pub brokers_expected: usize,
     /// `offsets.topic.segment.bytes`.
     pub offsets_topic_segment_bytes: u64,
     /// Maximum size of one batch in the internal topic (`message.max.bytes`).
     pub offsets_batch_bytes_max: usize,
-    /// `ottla.state.bytes.max`.
+    /// The memory limit for groups and offsets on this broker (`ottla.state.bytes.max`).
     pub state_bytes_max: usize,
     pub checkpoint_interval_ms: u64,
-    /// Minimum number of new records that justifies a checkpoint.
+    /// A partition is checkpointed only if it has applied at least this many records since its last
+    /// checkpoint.
     pub checkpoint_records_min: i64,
-    /// Receives rebalances and offset resets.
+    /// The event history, in which rebalances and offset resets are recorded.
     pub events: ottla_events::Events,
 }
 

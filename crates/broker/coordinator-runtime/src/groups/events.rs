@@ -1,4 +1,5 @@
-//! Words the group coordinator's notices for the history of events.
+//! Turns the group coordinator's notices (rebalances, offset resets) into messages for the event
+//! history.
 
 use ottla_coordinator::{GroupChange, Notice, Rebalance, RebalanceCause};
 use ottla_events::{Event, Events, Kind, Severity, Subject};

@@ -35,7 +35,8 @@ pub struct GroupMetrics {
 impl StateMachine for Coordinator {
     const NAME: &'static str = "groups";
     const CHECKPOINT_FORMAT: ottla_format::Format = ottla_format::GROUP_CHECKPOINT;
-    /// A member may be sending its heartbeats to a successor (guarantee `groups-stabilize`).
+    /// A session must not time out on a coordinator that has been replaced, because the member may
+    /// be sending its heartbeats to the new coordinator (guarantee `groups-stabilize`).
     const CONFIRMS_TIMERS: bool = true;
 
     type Config = GroupsConfig;
@@ -58,7 +59,8 @@ impl StateMachine for Coordinator {
         Coordinator::set_caller(self, caller);
     }
 
-    /// These errors stop a consumer or make it drop its partitions (guarantee `groups-stabilize`).
+    /// Returns true for the errors that stop a consumer or make it drop its partitions (guarantee
+    /// `groups-stabilize`).
     fn is_fatal(error: &GroupError) -> bool {
         matches!(
             error,

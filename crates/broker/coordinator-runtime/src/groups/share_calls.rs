@@ -94,7 +94,8 @@ impl Call<Coordinator> for AlterShareOffsets {
     }
 }
 
-/// Like [`AlterShareOffsets`], with the encoded state of the records after each start offset.
+/// Sets the start offsets of a share group for a mirror, like [`AlterShareOffsets`]. The second
+/// field holds, per partition, the encoded delivery state of the records after the start offset.
 pub struct MirroredShares(pub AlterShareOffsets, pub BTreeMap<PartitionId, Bytes>);
 
 impl Call<Coordinator> for MirroredShares {
@@ -114,7 +115,8 @@ impl Call<Coordinator> for MirroredShares {
     }
 }
 
-/// Deletes the state of topics in a share group without members, and returns those that had any.
+/// Deletes the state of topics in a share group without members, and returns the topics that had
+/// any state.
 pub struct DeleteShareOffsets {
     pub group_id: String,
     pub topics: BTreeSet<TopicId>,

@@ -12,7 +12,8 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn is_deleted(&self, _name: &str, topic_id: TopicId) -> bool {
-        // The first lookup is much cheaper, and decides for most offsets.
+        // The lookup in `topics` is much cheaper than that in `deleted_topics`, and is enough for
+        // most offsets, whose topic still exists.
         !self.0.topics.contains_key(&topic_id) && self.0.deleted_topics.contains(&topic_id)
     }
 
@@ -21,7 +22,8 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn cut_between(&self, id: PartitionId, earlier: LeaderEpoch, later: LeaderEpoch) -> LogCut {
-        // No copy is led in epoch 0, which marks offsets that were imported or reset.
+        // Leader epoch 0 marks an offset that was imported or reset. A mirrored partition never has
+        // a leader in that epoch, so no truncation applies to such an offset.
         let Some(record) = self.0.partition(id).filter(|_| earlier > LeaderEpoch::ZERO) else {
             return LogCut::None;
         };

@@ -18,7 +18,8 @@ pub(crate) struct Env<S: StateMachine> {
     pub(crate) config: RuntimeConfig,
     /// The internal topic's current `max.message.bytes`, which limits new state.
     pub(crate) batch_bytes_max: usize,
-    /// Its highest value so far, which limits writes: accepted state must stay writable.
+    /// The highest `max.message.bytes` so far, which limits writes. State that was accepted under a
+    /// higher limit must still be writable after the limit is lowered.
     pub(crate) write_bytes_max: usize,
     pub(crate) machine_config: S::Config,
     pub(crate) budget: StateBudget,

@@ -17,15 +17,23 @@ use crate::{
     work::Ticket,
 };
 
-/// How long after its start a confirmation covers responses that report no change.
+/// How long after its start a successful leadership confirmation is also valid for responses that
+/// report no change.
 const RECENT_MS: u64 = 250;
+
+/// A leadership confirmation in flight.
+struct Confirmation {
+    ticket: Ticket,
+    started: MonotonicMs,
+    /// The responses that are sent when the confirmation ends.
+    responses: Vec<Unconfirmed>,
+}
 
 pub(super) struct Responses<R> {
     /// Calls that wait for a deferred reply, each with the number of the step that served it.
     waiters: BTreeMap<ReplyToken, (u64, Waiter<R>)>,
-    /// The leadership confirmation in flight, when it started, and the responses that wait for it.
-    confirming: Option<(Ticket, MonotonicMs, Vec<Unconfirmed>)>,
-    /// When the last confirmation started, if it succeeded.
+    confirming: Option<Confirmation>,
+    /// When the last leadership confirmation started, or `None` if it failed.
     confirmed: Option<MonotonicMs>,
     /// Responses that wait for the next leadership confirmation.
     unconfirmed: Vec<Unconfirmed>,
@@ -61,7 +69,8 @@ impl<R> Responses<R> {
         }
     }
 
-    /// Sends the responses that a recent confirmation covers.
+    /// Sends the responses that report no change, if a leadership confirmation has succeeded
+    /// recently.
     pub(super) fn send_unchanged(&mut self, now: MonotonicMs) {
         if self
             .confirmed
@@ -90,17 +99,22 @@ impl<R> Responses<R> {
     }
 
     pub(super) fn start_confirmation(&mut self, ticket: Ticket, now: MonotonicMs) {
-        self.confirming = Some((ticket, now, std::mem::take(&mut self.unconfirmed)));
+        self.confirming = Some(Confirmation {
+            ticket,
+            started: now,
+            responses: std::mem::take(&mut self.unconfirmed),
+        });
     }
 
-    /// Returns false for a confirmation of an earlier leadership.
+    /// Sends the responses that waited for this leadership confirmation, or fails them unless
+    /// `leads`. Returns false, and does nothing, if the confirmation belongs to an earlier
+    /// leadership.
     pub(super) fn finish_confirmation(&mut self, ticket: Ticket, leads: bool) -> bool {
-        let Some((_, at, responses)) = self.confirming.take_if(|(awaited, ..)| *awaited == ticket)
-        else {
+        let Some(confirmation) = self.confirming.take_if(|awaited| awaited.ticket == ticket) else {
             return false;
         };
-        self.confirmed = leads.then_some(at);
-        for response in responses {
+        self.confirmed = leads.then_some(confirmation.started);
+        for response in confirmation.responses {
             (response.send)(leads.then_some(()).ok_or(CoordinatorError::NotCoordinator));
         }
         true
@@ -112,7 +126,7 @@ impl<R> Responses<R> {
             waiter(Err(CoordinatorError::NotCoordinator));
         }
         self.confirmed = None;
-        let confirming = self.confirming.take().map(|(.., responses)| responses);
+        let confirming = self.confirming.take().map(|awaited| awaited.responses);
         for response in confirming
             .into_iter()
             .flatten()

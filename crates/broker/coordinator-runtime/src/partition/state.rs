@@ -19,9 +19,11 @@ pub(crate) struct ReplayedState<S> {
     pub(crate) machine: S,
     /// The replay position; `None` until the checkpoint file has been read.
     pub(crate) position: Option<Position>,
-    /// False after restoring a checkpoint, until a read shows that the log has not diverged from it.
+    /// False after a checkpoint was restored, until a log read shows that the log has not diverged
+    /// from the checkpoint.
     matches_log: bool,
-    /// The log's purged offset when the replay from the log start began; zero after a checkpoint.
+    /// The offset below which compaction had removed tombstones when the replay from the log start
+    /// began. Zero if the replay began at a checkpoint.
     purged_offset: Offset,
     pub(crate) draft: Option<Draft>,
     pub(crate) checkpoint_offset: Offset,

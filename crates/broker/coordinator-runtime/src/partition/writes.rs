@@ -96,7 +96,7 @@ impl<R> Writes<R> {
                 let end = Position { offset, epoch };
                 state.replay(cx.now, [DecodedBatch { end, entries }]);
             }
-            // A write that spans batches is the first write of the next batch.
+            // If a write continues in the next batch, its token is the first one of that batch.
             let continued = self.appends.front().and_then(|next| next.tokens.first());
             for token in tokens {
                 let error = self.errors.remove(&token).or(result.err());

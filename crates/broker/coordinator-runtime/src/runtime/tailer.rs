@@ -41,7 +41,8 @@ impl Tailer {
             }
         }
         let wait_ms = if is_loading { WAIT_LOADING_MS } else { WAIT_MS };
-        // Replace the read in flight only if it could miss expected records or delay a failover.
+        // Replace the read in flight only if it lacks a partition while records are expected, or if
+        // its longer wait would delay the loading of a partition after a failover.
         let unchanged = self
             .in_flight
             .as_ref()

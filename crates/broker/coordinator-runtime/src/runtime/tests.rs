@@ -72,7 +72,7 @@ fn a_busy_partition_is_checkpointed_once_per_interval_and_at_shutdown() {
 }
 
 #[test]
-fn removing_a_partition_during_its_checkpoint_is_not_taken_for_a_stall() {
+fn removing_a_partition_during_its_checkpoint_is_not_mistaken_for_a_process_stall() {
     let mut runtime = runtime();
     runtime.checkpointer = Checkpointer::Encoding(id());
     let now = at(3_600_000);

@@ -21,20 +21,24 @@ use super::{
     host::{Env, PeerRequest},
 };
 
-/// The size of a read, and the uncompressed size at which a dead-letter batch is complete.
+/// The number of bytes read from the source partition at a time. It is also the uncompressed size
+/// at which a batch for the dead-letter topic is closed.
 const BATCH_BYTES: usize = 256 << 10;
-/// A larger record does not fit in a call between brokers, so only its origin is written.
+/// The size of the largest record that is copied. A larger record would not fit in a call between
+/// brokers, so its dead letter has only the headers that name its origin.
 const RECORD_BYTES_MAX: usize = 8 << 20;
-/// The decompression limit for a stored batch, which is that of Produce.
+/// The maximum decompressed size of a stored batch. Produce requests have the same limit.
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
-/// Every dead letter repeats the group id, which may be far larger than the record.
+/// The group id in a dead letter's header is truncated to this length. Every dead letter repeats
+/// the id, which could otherwise be far larger than the record.
 const GROUP_CHARACTERS_MAX: usize = 255;
-/// The most dead letters for one gap within a compacted batch. Consumers acquire such a gap with its
-/// batch however old it is, so a few stored bytes could otherwise cause any number of dead letters.
+/// The maximum number of dead letters written for one run of offsets that compaction removed from
+/// within a batch. Consumers acquire these offsets together with their batch, so without a limit a
+/// few stored bytes could cause any number of dead letters.
 const GAP_LETTERS_MAX: usize = 16;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Copies a group's dead letters, forever.
+/// Copies a share group's failed records to their dead-letter topics. Never returns.
 pub(super) async fn run(group: &Group) {
     let clock = group.env.broker.clock();
     let mut warn_after = clock.instant();
@@ -65,7 +69,7 @@ fn pending(group: &Group) -> Vec<PartitionId> {
         .collect()
 }
 
-/// Why the dead letters of a partition must wait.
+/// Why the failed records of a partition cannot be copied to the dead-letter topic yet.
 #[derive(Debug, thiserror::Error)]
 enum CopyError {
     #[error("the coordinator has not stored the share state")]
@@ -89,7 +93,8 @@ enum CopyError {
     NotWritten,
 }
 
-/// Copies and archives at most one batch of a partition's dead letters.
+/// Copies at most one batch of a partition's failed records to the dead-letter topic, and then
+/// archives those records.
 async fn copy(group: &Group, id: PartitionId) -> Result<(), CopyError> {
     let env = &group.env;
     let broker = &group.env.broker;
@@ -185,7 +190,7 @@ async fn create(env: &Env, topic: CreateTopic) -> Result<(), CopyError> {
         info!(topic = name, "dead-letter topic created automatically");
         return Ok(());
     }
-    // Each attempt is an entry of the metadata log.
+    // Wait before the next attempt, because each attempt adds an entry to the metadata log.
     env.broker.clock().sleep(WARNING_INTERVAL).await;
     Err(CopyError::NotCreated {
         name,
@@ -193,8 +198,10 @@ async fn create(env: &Env, topic: CreateTopic) -> Result<(), CopyError> {
     })
 }
 
+/// Batches read from a source partition, and what is needed to turn their failed records into dead
+/// letters.
 struct Source {
-    /// The first batches of `offsets`, which reach to the high watermark.
+    /// The first stored batches of the range `offsets`, which ends at the high watermark.
     records: FetchedRecords,
     offsets: Range<Offset>,
     copies_record: bool,
@@ -205,7 +212,8 @@ struct Source {
     timestamp: i64,
 }
 
-/// A batch with the `count` dead letters below `end`.
+/// A batch for the dead-letter topic. It has `count` records, and covers the source offsets below
+/// `end`.
 struct Copies {
     batch: Bytes,
     count: u32,
@@ -236,7 +244,7 @@ impl Source {
             FetchedRecords::File(slice) => slice.read().ok()?,
         };
         let mut end = self.offsets.end;
-        // The dead letters below this offset are in the batch.
+        // The failed records below this offset have been added to `builder`.
         let mut next = first;
         for batch in batches(&bytes) {
             let (header, batch) = batch.ok()?;
@@ -284,8 +292,9 @@ impl Source {
         (end > first).then(|| Copies::new(builder, end))
     }
 
-    /// Adds the dead letters in `offsets`, whose records were deleted or compacted while they were
-    /// held, with their origin alone. Returns the offset up to which they fit into the batch.
+    /// Adds a dead letter for each failed record in `offsets`. Retention or compaction has removed
+    /// these records, so each dead letter has only the headers that name its origin. Returns the
+    /// offset up to which the dead letters fit into the batch.
     fn push_origins(&self, builder: &mut BatchBuilder, offsets: Range<Offset>) -> Option<Offset> {
         for offset in self.letters_in(offsets.clone()) {
             if builder.size_bytes() >= BATCH_BYTES {
@@ -296,7 +305,8 @@ impl Source {
         Some(offsets.end)
     }
 
-    /// Adds the origins of the first dead letters in a gap within a stored batch.
+    /// Adds dead letters without key and value for the failed records in `gap`, a run of offsets
+    /// that compaction removed from within a stored batch. Adds at most `GAP_LETTERS_MAX`.
     fn push_gap(&self, builder: &mut BatchBuilder, gap: Range<Offset>) -> Option<()> {
         self.letters_in(gap)
             .take(GAP_LETTERS_MAX)
@@ -324,7 +334,7 @@ impl Source {
         .take_while(move |offset| *offset < offsets.end)
     }
 
-    /// Returns the first dead letters that end after `offset`.
+    /// Returns the first range of failed records that ends after `offset`.
     fn letters_from(&self, offset: Offset) -> Option<&DeadLetters> {
         self.letters.get(
             self.letters

@@ -1,7 +1,8 @@
 //! Serves one ShareFetch or ShareAcknowledge request: acknowledge, acquire, sync, respond.
 //!
-//! The sync starts after the first attempt to acquire, so that one write to the coordinator stores
-//! the acknowledgements and confirms the deliveries.
+//! The sync (the call that stores share partition state in the group coordinator) starts after the
+//! first attempt to acquire records, so that one write both stores the acknowledgements and
+//! confirms the deliveries.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
@@ -27,7 +28,7 @@ pub struct ShareRequest {
     pub acks: BTreeMap<PartitionId, Vec<AckBatch>>,
     /// The limits of the fetch; `None` if the request only acknowledges.
     pub fetch: Option<FetchLimits>,
-    /// In whose turn the disk is read.
+    /// The tenant to which the disk reads count, for fair scheduling between tenants.
     pub tenant: Tenant,
 }
 
@@ -35,7 +36,7 @@ pub struct ShareRequest {
 #[derive(Clone, Copy)]
 pub struct FetchLimits {
     pub acquire: AcquireLimit,
-    /// The size of the records. The last batch may exceed it.
+    /// The maximum total size of the fetched records. The last batch may exceed this limit.
     pub bytes: usize,
     /// The time at which the fetch stops waiting for records.
     pub deadline: Instant,
@@ -66,6 +67,7 @@ pub enum PartitionError {
     Share(ShareError),
 }
 
+/// The state of one ShareFetch or ShareAcknowledge request while it is served.
 pub(super) struct Exchange<'a> {
     group: &'a Group,
     config: Arc<ShareConfig>,
@@ -79,7 +81,8 @@ pub(super) struct Exchange<'a> {
 struct ReadGuard<'a> {
     group: &'a Group,
     id: PartitionId,
-    /// Whether other fetches should try again. After an empty read they would wake each other.
+    /// Whether dropping the guard wakes the other waiting fetches. False after an empty read,
+    /// because the fetches would otherwise keep waking each other.
     wakes: bool,
 }
 
@@ -155,11 +158,13 @@ impl Exchange<'_> {
         Ok(ticket)
     }
 
-    /// Waits until a partition has records or an error, at most until the deadline.
+    /// Acquires records for the session. Waits until any partition has records or an error, or
+    /// until the deadline.
     async fn fetch(&mut self, mut limits: FetchLimits, interrupt: impl Future<Output = ()>) {
         let group = self.group;
         let ids = std::mem::take(&mut self.session.partitions);
-        let (clock, watch) = (group.env.broker.clock(), group.env.broker.watch_logs(&ids));
+        let clock = group.env.broker.clock();
+        let watch = group.env.broker.watch_logs(&ids);
         let mut interrupt = pin!(interrupt);
         self.load(&ids).await;
         loop {
@@ -193,8 +198,10 @@ impl Exchange<'_> {
     /// Loads the share partitions that are not in memory.
     async fn load(&mut self, ids: &[PartitionId]) {
         let group = self.group;
-        let (now, deadline) = (group.env.broker.clock().now(), group.env.call_deadline());
-        // A new member may follow an offset reset. The sync discards a state from before it.
+        let now = group.env.broker.clock().now();
+        let deadline = group.env.call_deadline();
+        // The group's offsets may have been reset before this member joined. Syncing the partitions
+        // that the session adds discards any state in memory from before the reset.
         let added = self.session.added.iter();
         let tickets: Vec<_> = added
             .map(|id| group.leader.lock().request_sync(*id))
@@ -210,13 +217,9 @@ impl Exchange<'_> {
             let is_loaded = group.leader.lock().touch(now, id, log.leader_epoch);
             if !is_loaded && let Some(initial) = self.initial_offset(id, &log, deadline).await {
                 let rules = group.config().rules;
-                tickets.push((
-                    id,
-                    group
-                        .leader
-                        .lock()
-                        .open(now, id, log.leader_epoch, initial, rules),
-                ));
+                let epoch = log.leader_epoch;
+                let ticket = group.leader.lock().open(now, id, epoch, initial, rules);
+                tickets.push((id, ticket));
             }
         }
         for (id, ticket) in tickets {
@@ -226,7 +229,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// Applies `share.auto.offset.reset`. Returns `None` if the lookup must be retried.
+    /// Returns the start offset of a new share partition according to `share.auto.offset.reset`, or
+    /// `None` if the lookup must be retried.
     async fn initial_offset(
         &self,
         id: PartitionId,
@@ -280,7 +284,8 @@ impl Exchange<'_> {
             Err(FetchError::OffsetOutOfRange { .. }) => return Ok(false), // The log start has moved.
             read => read?,
         };
-        let (batches, now) = (log_batches(&read), group.env.broker.clock().now());
+        let batches = log_batches(&read);
+        let now = group.env.broker.clock().now();
         guard.wakes = !batches.is_empty();
         let mut leader = group.leader.lock();
         let acquired = leader.with(id, |partition| {
@@ -303,8 +308,8 @@ impl Exchange<'_> {
         Ok(true)
     }
 
-    /// Keeps the deliveries for which the coordinator confirms this broker's ownership (guarantee
-    /// `share-group-delivery`).
+    /// Waits until the group coordinator confirms that this broker still owns each share partition,
+    /// and cancels the deliveries for which it does not (guarantee `share-group-delivery`).
     async fn confirm_deliveries(&mut self, deadline: Instant) {
         for (id, ticket, delivery) in std::mem::take(&mut self.deliveries) {
             if self.group.wait(ticket, deadline).await.is_err() {

@@ -1,4 +1,5 @@
-//! One share group on one broker: its state machine, and the loop that syncs it with the coordinator.
+//! One share group on one broker: its state machine, and the loop that syncs it with the
+//! coordinator.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -16,18 +17,20 @@ use super::host::{Env, PeerReply, PeerRequest, ShareConfig};
 pub(super) const TICK: Duration = Duration::from_millis(200);
 /// Delay before a failed sync is repeated, unless the metadata changes earlier.
 const SYNC_BACKOFF: Duration = Duration::from_millis(50);
-/// Maximum number of partitions in one call. With snapshots of at most 60 kB, it fits a message.
+/// Maximum number of share partitions in one sync call to the coordinator. A partition's state is
+/// at most 60 kB, so the call fits in one message between brokers.
 const SYNC_ITEMS_MAX: usize = 200;
 
 pub(super) struct Group {
     pub(super) id: String,
     pub(super) env: Arc<Env>,
     pub(super) leader: Mutex<ShareLeader>,
-    /// The partitions that a fetch is reading. A second read would find the same records.
+    /// The partitions that a fetch is reading. Other fetches skip them, because a second read would
+    /// find the same records.
     pub(super) reading: Mutex<BTreeSet<PartitionId>>,
     /// Wakes waiting fetches, because records may have become available.
     pub(super) available: Notify,
-    /// The configs, and the index of the metadata image that they come from.
+    /// The group's settings, and the index of the metadata image that they were read from.
     config: Mutex<Option<(u64, Arc<ShareConfig>)>>,
     sync_wanted: Notify,
     synced: Notify,
@@ -47,7 +50,8 @@ impl Group {
         }
     }
 
-    /// Returns the current configs, after applying any change to the open partitions.
+    /// Returns the group's current settings. If the metadata has changed, reads the settings again
+    /// and applies them to the open share partitions.
     pub(super) fn config(&self) -> Arc<ShareConfig> {
         let mut cached = self.config.lock();
         let image = self.env.broker.image();
@@ -60,7 +64,8 @@ impl Group {
         Arc::clone(config)
     }
 
-    /// Applies a change that may free records or window space, and starts to store it.
+    /// Applies a change that may make records available, such as a release of locks, and starts to
+    /// store the new state in the group coordinator.
     pub(super) fn change(&self, change: impl FnOnce(&mut ShareLeader)) {
         change(&mut self.leader.lock());
         if self.start_sync() {
@@ -68,7 +73,8 @@ impl Group {
         }
     }
 
-    /// Wakes the sync loop if it has work, and returns whether it has.
+    /// Wakes the sync loop if there is state to load from or store in the group coordinator.
+    /// Returns whether there is.
     pub(super) fn start_sync(&self) -> bool {
         let is_needed = self.leader.lock().needs_sync();
         if is_needed {
@@ -111,9 +117,11 @@ impl Group {
         self.synced.notify_waiters(); // The tickets of dropped partitions have failed.
     }
 
-    /// Runs one round of syncs after another, forever.
+    /// Loads and stores share partition state through the group coordinator whenever needed. Never
+    /// returns.
     pub(super) async fn sync(&self) {
-        let (broker, clock) = (&self.env.broker, self.env.broker.clock());
+        let broker = &self.env.broker;
+        let clock = broker.clock();
         let coordinator = |image: &Image| self.env.offsets_topic.coordinator_for(image, &self.id);
         loop {
             self.sync_wanted.notified().await;

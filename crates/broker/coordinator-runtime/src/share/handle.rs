@@ -23,7 +23,8 @@ use crate::config::TopicSpec;
 
 type Groups = Arc<Mutex<BTreeMap<String, Arc<Group>>>>;
 
-/// A cloneable handle to the share groups of one broker. It runs no task while none is in use.
+/// A cloneable handle to the share groups of one broker. Background tasks run only for the groups
+/// that are in use.
 #[derive(Clone)]
 pub struct ShareHandle {
     env: Arc<Env>,
@@ -57,8 +58,8 @@ impl ShareHandle {
     /// Opens, continues or closes a session. Pass the result to [`ShareHandle::exchange`].
     ///
     /// # Errors
-    /// The session does not exist, expects another epoch, or does not fit into the session cache. It is then
-    /// unchanged.
+    /// Fails if the session does not exist, expects another epoch, or does not fit into the session
+    /// cache. The session is then unchanged.
     pub fn update_session(
         &self,
         update: &SessionUpdate,

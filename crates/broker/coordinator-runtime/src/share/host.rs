@@ -41,7 +41,8 @@ pub struct ShareConfig {
     pub dead_letter_topic: DeadLetterTopicOf,
 }
 
-/// Returns where the dead letters of a source topic go, if anywhere. They wait while it fails.
+/// Returns the dead-letter topic for a source topic, or `None` if the group has none. While the
+/// function returns an error, failed records wait and are not archived.
 pub type DeadLetterTopicOf = Box<
     dyn Fn(&Image, &str) -> Result<Option<DeadLetterTopic>, Box<dyn Error + Send + Sync>>
         + Send
@@ -53,20 +54,22 @@ pub struct DeadLetterTopic {
     pub name: String,
     /// `errors.deadletterqueue.copy.record.enable`.
     pub copies_record: bool,
-    /// Set if the topic is missing and may be created.
+    /// The request that creates the topic, if the topic is missing and may be created
+    /// automatically.
     pub creation: Option<CreateTopic>,
 }
 
 /// Returns the settings of the share group with the given id, as of a metadata image.
 pub type ShareConfigOf = Box<dyn Fn(&Image, &str) -> ShareConfig + Send + Sync>;
 
-/// The executor and the network: tokio and gRPC in production.
+/// The task executor and the network that share groups use: tokio and gRPC in production, fakes in
+/// the simulator.
 pub trait ShareHost: Send + Sync + 'static {
     /// Runs a task until it ends or the broker stops.
     fn spawn(&self, task: BoxFuture<'static, ()>);
 
-    /// Runs [`PeerRequest::serve`] on a broker, which may be this one. `None` means that the request
-    /// may or may not have taken effect. The caller sets the timeout.
+    /// Runs [`PeerRequest::serve`] on a broker, which may be this one. `None` means that the
+    /// request may or may not have taken effect. The caller sets the timeout.
     fn call(&self, broker: BrokerId, request: PeerRequest) -> BoxFuture<'_, Option<PeerReply>>;
 }
 
@@ -84,11 +87,11 @@ pub enum PeerRequest {
 /// The response to a [`PeerRequest`] that succeeded.
 #[derive(Debug)]
 pub enum PeerReply {
-    /// One result for each item.
+    /// One result for each item of a [`PeerRequest::Sync`], in order.
     Synced(Vec<SyncResult>),
     /// The readable range of each requested partition that the broker leads.
     Bounds(Vec<(PartitionId, Range<Offset>)>),
-    /// The batch is committed.
+    /// The batch of a [`PeerRequest::Append`] is committed.
     Appended,
 }
 
@@ -144,7 +147,8 @@ pub(super) struct Env {
     pub(super) offsets_topic: TopicSpec,
     pub(super) config_of: ShareConfigOf,
     pub(super) counters: Mutex<ShareCounters>,
-    /// Admits one read of dead letters at a time, because each holds a decompressed batch.
+    /// Allows one read of failed records at a time, because each read holds a decompressed batch in
+    /// memory.
     pub(super) decoding: Semaphore,
 }
 
@@ -153,7 +157,8 @@ impl Env {
         self.broker.clock().instant() + CALL_TIMEOUT
     }
 
-    /// Calls the broker that `route` selects. Fails as soon as the metadata selects another one.
+    /// Calls the broker that `route` selects from the metadata. Returns `None` as soon as `route`
+    /// selects another broker, or when the call times out.
     pub(super) async fn call(
         &self,
         route: impl Fn(&Image) -> Option<BrokerId>,

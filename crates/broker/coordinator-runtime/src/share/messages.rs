@@ -156,7 +156,8 @@ fn decode_state(state: proto::ShareState) -> Result<ShareState, Malformed> {
         version: state.version,
         start_offset: convert::offset(state.start_offset)?,
         first_partition_count: state.first_partition_count,
-        // A slice would keep the stream's whole receive buffer in memory for as long as the state.
+        // Copy the bytes: a shared slice would keep the stream's whole receive buffer in memory for
+        // as long as the state lives.
         runs: state.runs.to_vec().into(),
     })
 }
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_and_replies_survive_the_conversion() {
+    fn share_calls_and_replies_round_trip_through_protobuf() {
         let id = convert::partition_id(&[1; 16], 8).unwrap();
         let start = Offset::saturating(9);
         let end = Offset::saturating(10);

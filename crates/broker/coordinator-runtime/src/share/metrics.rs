@@ -1,6 +1,6 @@
 //! The counters and gauges of share consumption on one broker.
 
-/// Totals since the broker started, in offsets.
+/// Counters of share consumption since the broker started, in records.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShareCounters {
     /// Records sent to consumers, including redeliveries.

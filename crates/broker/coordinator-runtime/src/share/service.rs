@@ -70,7 +70,7 @@ impl ShareHost for TokioHost {
     }
 }
 
-/// Serves another broker's call. `None` if it is malformed or fails.
+/// Serves a share group call from another broker. Returns `None` if the call is malformed or fails.
 pub(crate) async fn serve_message(
     broker: &BrokerHandle,
     groups: &GroupsHandle,

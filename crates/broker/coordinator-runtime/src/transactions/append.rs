@@ -33,8 +33,8 @@ pub fn marker_entry(marker: &Marker, now: WallClockMs) -> ProduceEntry {
     )
 }
 
-/// Builds the command that stores the markers of deleted partitions (guarantee
-/// `complete-undelete`).
+/// Builds the controller command that stores transaction markers for soft-deleted partitions, so
+/// that their transactions can be ended if the topic is undeleted (guarantee `complete-undelete`).
 pub fn missed_markers_command(markers: &[Marker]) -> Command {
     let missed = |marker: &Marker| MissedMarker {
         producer_id: marker.producer.id,
@@ -51,15 +51,16 @@ pub fn missed_markers_command(markers: &[Marker]) -> Command {
     )
 }
 
-/// Decides from the outcome of a marker's append whether it must be sent again. Errors which show that the
-/// partition has no such open transaction count as success.
+/// Decides from the outcome of a marker's append whether the marker must be sent again. An error
+/// that shows that the partition has no such open transaction counts as success.
 pub fn marker_result(result: &Result<Produced, ProduceError>) -> MarkerResult {
     match result {
         // A partition accepts a newer producer epoch only when the older transaction has ended.
         Ok(_) | Err(ProduceError::InvalidProducerEpoch) => MarkerResult::Written,
-        // No transaction of this cluster has records in a mirrored partition.
+        // The partition is a read-only mirror, so no transaction of this cluster has records in it.
         Err(ProduceError::ReadOnly) => MarkerResult::Written,
-        // A fenced coordinator also retries, until the metadata deposes it.
+        // A coordinator that was fenced also retries, until the metadata tells it that it has been
+        // replaced.
         Err(_) => MarkerResult::Retry,
     }
 }

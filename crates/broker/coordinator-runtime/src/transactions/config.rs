@@ -23,12 +23,14 @@ pub struct TransactionsConfig {
     pub min_isr: i32,
     /// `transaction.state.log.segment.bytes`.
     pub segment_bytes: u64,
-    /// Without a replication factor, topic creation waits up to 30 s for this many brokers.
+    /// If no replication factor is set, the creation of the topic waits up to 30 s for this many
+    /// brokers to register.
     pub brokers_expected: usize,
-    /// `ottla.state.bytes.max`.
+    /// The memory limit for transaction state on this broker (`ottla.state.bytes.max`).
     pub state_bytes_max: usize,
     pub checkpoint_interval_ms: u64,
-    /// Minimum number of new records that justifies a checkpoint.
+    /// A partition is checkpointed only if it has applied at least this many records since its last
+    /// checkpoint.
     pub checkpoint_records_min: i64,
 }
 

@@ -13,13 +13,14 @@ use crate::{call::Call, handle::Handle, peers::PeerStreams};
 
 use super::messages::{add_outcomes, add_result, encode_add};
 
-/// How long a partition leader tries to reach the coordinator. It covers a coordinator failover and
-/// the time for which the coordinator holds a request.
+/// How long a partition leader tries to reach the transaction coordinator. This is long enough for
+/// a coordinator failover, and for the time that the coordinator may hold a request.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before the coordinator is called again, unless the metadata changes earlier.
 const VERIFY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// A cloneable handle to this broker's transaction coordinator, which also reaches those of other brokers.
+/// A cloneable handle to this broker's transaction coordinator. Partition leaders also use it to
+/// call the transaction coordinators of other brokers.
 #[derive(Clone)]
 pub struct TransactionsHandle {
     pub(super) coordinator: Handle<TxnCoordinator>,
@@ -27,7 +28,8 @@ pub struct TransactionsHandle {
 }
 
 impl TransactionsHandle {
-    /// Returns this broker's call streams, which share groups use too.
+    /// Returns the streams for calls to other brokers, which transactions and share groups both
+    /// use.
     pub fn peers(&self) -> Arc<PeerStreams> {
         Arc::clone(&self.peers)
     }
@@ -44,8 +46,9 @@ impl TransactionsHandle {
     /// is not called for partitions on which the transaction is already open.
     ///
     /// # Errors
-    /// A partition fails if the coordinator is unavailable, refuses the producer or, without `add`, does not
-    /// have the partition in the transaction. Its batch must then not be appended.
+    /// A partition fails if the coordinator is unavailable, refuses the producer or, without `add`,
+    /// does not have the partition in the transaction. The partition's batch must then not be
+    /// appended.
     pub async fn verify(
         &self,
         transactional_id: &str,

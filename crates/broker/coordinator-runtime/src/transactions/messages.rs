@@ -12,7 +12,8 @@ use ottla_rpc::{
 };
 use ottla_types::{LeaderEpoch, PartitionId};
 
-/// The errors that a partition leader passes on to its client. It retries all others.
+/// The coordinator errors that a partition leader passes on to the producer. The leader retries
+/// after any other error.
 const ERRORS: [(Outcome, TxnError); 6] = [
     (Outcome::Concurrent, TxnError::Concurrent),
     (Outcome::ProducerFenced, TxnError::ProducerFenced),

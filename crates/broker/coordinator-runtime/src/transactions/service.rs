@@ -69,7 +69,8 @@ async fn perform(peers: Arc<PeerStreams>, outbound: TxnOutbound) -> TxnCompletio
             {
                 warn!(%error, "record the markers of deleted partitions");
             }
-            // The coordinator learns of a success from the metadata.
+            // The completion reports no marker, because the coordinator sees in the metadata that
+            // the markers were stored.
             TxnCompletion::Markers(Vec::new())
         }
         TxnOutbound::ProducerId => {
@@ -90,7 +91,8 @@ async fn write_markers(
     if leader == peers.broker.broker_id() {
         return append_markers(&peers.broker, markers).await;
     }
-    // Wait longer than the leader, whose reply at its timeout reports the markers that succeeded.
+    // Wait longer than the partition leader's own timeout, because the reply that the leader sends
+    // at that timeout still reports which markers were written.
     let deadline = Instant::now() + Duration::from_millis(WRITE_TIMEOUT_MS + 1_000);
     let outcomes = peers
         .call(leader, encode_markers(markers), markers.len(), deadline)
