@@ -24,7 +24,7 @@ use crate::{
     metrics::{BudgetOwner, GatewayMetrics},
     outbox::File,
     peer::Peer,
-    prompts::Prompts,
+    refresh_hints::Prompts,
     quota::{QuotaManager, Throttle},
     rejection_log::RejectionLog,
     revocations::Revocations,

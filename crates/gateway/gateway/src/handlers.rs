@@ -27,7 +27,7 @@ use crate::{
     offload::Offload,
     outbox::File,
     peer::Peer,
-    prompts::Prompts,
+    refresh_hints::Prompts,
     quota::{ConnectionThrottle, Throttle},
     request_time::timed_call,
     routes,

@@ -29,7 +29,7 @@ mod offload;
 mod outbox;
 mod pattern;
 mod peer;
-mod prompts;
+mod refresh_hints;
 pub mod quota;
 mod rejection_log;
 mod request_time;
