@@ -392,7 +392,7 @@ impl<S: Service> Connection<S> {
             bytes,
             timer,
             permit,
-            slot: ResponseSlot::new(self.service.last_slots()),
+            slot: ResponseSlot::new(self.service.last_slot_budget()),
         });
     }
 }

@@ -24,8 +24,8 @@ use crate::{
     metrics::{BudgetOwner, GatewayMetrics},
     outbox::File,
     peer::Peer,
-    refresh_hints::Prompts,
     quota::{QuotaManager, Throttle},
+    refresh_hints::RefreshHints,
     rejection_log::RejectionLog,
     revocations::Revocations,
     share_connection::ShareConnection,
@@ -91,7 +91,7 @@ pub struct RequestContext {
     pub(crate) share_connection: Option<Arc<ShareConnection>>,
     /// The metadata refresh hints for this connection, which steer its client away from a leader
     /// that has stopped responding. `None` on a controller.
-    pub(crate) prompts: Option<Prompts>,
+    pub(crate) refresh_hints: Option<RefreshHints>,
 }
 
 /// Kafka's default `broker.session.timeout.ms`. Clients are built to tolerate a broker that is

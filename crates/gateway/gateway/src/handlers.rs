@@ -27,8 +27,8 @@ use crate::{
     offload::Offload,
     outbox::File,
     peer::Peer,
-    refresh_hints::Prompts,
     quota::{ConnectionThrottle, Throttle},
+    refresh_hints::RefreshHints,
     request_time::timed_call,
     routes,
     share_connection::ShareConnection,
@@ -111,7 +111,7 @@ pub(crate) struct Handlers {
     /// Created by the first request of a share session.
     share_connection: Option<Arc<ShareConnection>>,
     /// The state of this connection's metadata refresh hints. `None` on a controller.
-    prompts: Option<Prompts>,
+    refresh_hints: Option<RefreshHints>,
     /// This connection's entry in the table of clients. Created by the first request after the
     /// login.
     listing: Option<Listing>,
@@ -131,10 +131,10 @@ impl Handlers {
             slot,
             throttle: None,
             share_connection: None,
-            prompts: shared
+            refresh_hints: shared
                 .role
                 .as_broker()
-                .map(|parts| Prompts::new(&parts.broker)),
+                .map(|parts| RefreshHints::new(&parts.broker)),
             listing: None,
             last_api: None,
             shared,
@@ -265,7 +265,7 @@ impl Service for Handlers {
         self.last_api
     }
 
-    fn last_slots(&self) -> Option<&Budget> {
+    fn last_slot_budget(&self) -> Option<&Budget> {
         self.shared.budgets.response_slots(self.last_api?)
     }
 
@@ -319,7 +319,7 @@ impl Service for Handlers {
             item_rule: route.item_rule.as_ref(),
             throttle: throttle.clone(),
             share_connection: self.share_connection_for(header.api),
-            prompts: self.prompts.clone(),
+            refresh_hints: self.refresh_hints.clone(),
         };
         if let Some(login) = &mut self.login
             && let Some(call) = login.intercept(&cx, &mut frame)

@@ -14,11 +14,11 @@ use ottla_metadata::Image;
 /// Tracks the silent leaders that one connection has not been sent a refresh hint about. Shared by
 /// the connection's requests, because a hint can become due while a request waits.
 #[derive(Clone)]
-pub(crate) struct Prompts(Arc<Mutex<watch::Receiver<Arc<Vec<SilentLeader>>>>>);
+pub(crate) struct RefreshHints(Arc<Mutex<watch::Receiver<Arc<Vec<SilentLeader>>>>>);
 
-impl Prompts {
-    pub(crate) fn new(broker: &BrokerHandle) -> Prompts {
-        Prompts(Arc::new(Mutex::new(broker.silent_leaders())))
+impl RefreshHints {
+    pub(crate) fn new(broker: &BrokerHandle) -> RefreshHints {
+        RefreshHints(Arc::new(Mutex::new(broker.silent_leaders())))
     }
 
     /// Returns the silent leaders if a refresh hint is due. That is the case once after each new

@@ -33,22 +33,24 @@ const FETCH_VERSION_MIN: i16 = 13;
 /// The client libraries (KIP-511 names) whose consumers get a refresh hint. librdkafka is excluded:
 /// it would keep consuming while it cannot commit to a frozen coordinator, and later consume those
 /// records again (ADR 54).
-const PROMPTED_CONSUMERS: [&str; 2] = ["apache-kafka-java", ottla_wire::CLIENT_SOFTWARE_NAME];
+const CONSUMERS_THAT_FOLLOW_HINTS: [&str; 2] =
+    ["apache-kafka-java", ottla_wire::CLIENT_SOFTWARE_NAME];
 /// The first Produce version with leader hints (KIP-951).
 const PRODUCE_VERSION_MIN: i16 = 10;
 
 /// Gives a consumer a metadata refresh hint, if one is due. The hint is a retriable error on one
 /// partition of a topic that had a silent leader. The consumer then refreshes its metadata and
 /// fetches the same offset again.
-pub(crate) fn prompt_consumer(
+pub(crate) fn add_hint_for_consumer(
     cx: &RequestContext,
     image: &Image,
     partitions: &mut [Result<FetchPartition, ErrorCode>],
 ) {
-    let Some(leaders) = take_prompt(cx, image).filter(|_| cx.version() >= FETCH_VERSION_MIN) else {
+    let Some(leaders) = take_due_hint(cx, image).filter(|_| cx.version() >= FETCH_VERSION_MIN)
+    else {
         return;
     };
-    if !PROMPTED_CONSUMERS.contains(&cx.peer.client.software()[0]) {
+    if !CONSUMERS_THAT_FOLLOW_HINTS.contains(&cx.peer.client.software()[0]) {
         return;
     }
     let is_affected = |id: PartitionId| {
@@ -66,13 +68,13 @@ pub(crate) fn prompt_consumer(
 /// librdkafka closes its connection to a broker whose address changes, and then refreshes its
 /// metadata. A leadership error would not work, because librdkafka follows the error's leader hint
 /// without a refresh.
-pub(crate) fn prompt_producer(
+pub(crate) fn add_hint_for_producer(
     cx: &RequestContext,
     image: &Image,
     id: PartitionId,
     response: &mut ProduceResponse,
 ) {
-    let Some(leaders) = take_prompt(cx, image).filter(|_| cx.version() >= PRODUCE_VERSION_MIN)
+    let Some(leaders) = take_due_hint(cx, image).filter(|_| cx.version() >= PRODUCE_VERSION_MIN)
     else {
         return;
     };
@@ -97,8 +99,8 @@ pub(crate) fn prompt_producer(
     }
 }
 
-fn take_prompt(cx: &RequestContext, image: &Image) -> Option<Arc<Vec<SilentLeader>>> {
-    cx.prompts.as_ref()?.take(cx.broker(), image)
+fn take_due_hint(cx: &RequestContext, image: &Image) -> Option<Arc<Vec<SilentLeader>>> {
+    cx.refresh_hints.as_ref()?.take(cx.broker(), image)
 }
 
 fn still_fenced<'a>(

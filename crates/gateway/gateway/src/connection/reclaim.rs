@@ -55,7 +55,7 @@ impl<S: Service> Connection<S> {
     }
 
     /// Returns whether the connection must be closed to release its memory.
-    pub(super) fn is_hoarding(&mut self, now: Instant, is_reading: bool) -> bool {
+    pub(super) fn must_release_memory(&mut self, now: Instant, is_reading: bool) -> bool {
         let wanted = self.leases().filter(|lease| lease.is_reclaiming());
         let held = wanted.map(Lease::amount).sum::<usize>();
         let is_claimed = held > 0 && self.leases().any(Lease::is_claimed);

@@ -51,7 +51,7 @@ pub(crate) trait Service: Send {
 
     /// Returns the budget from which the last request must hold a slot while its response is built,
     /// if its API has such a budget.
-    fn last_slots(&self) -> Option<&Budget> {
+    fn last_slot_budget(&self) -> Option<&Budget> {
         None
     }
 

@@ -49,7 +49,7 @@ impl<S: Service> Connection<S> {
             if late || (stalled && inactive_for >= limit) {
                 return Poll::Ready(Closed::Stalled);
             }
-            if self.is_hoarding(now, reading) {
+            if self.must_release_memory(now, reading) {
                 return Poll::Ready(Closed::Reclaimed);
             }
             let is_idle = self.in_flight.is_empty()

@@ -23,7 +23,7 @@ use crate::{
     context::RequestContext,
     fetch_session::{FetchContext, FetchParams, PartitionKey, PartitionStatus, SessionRequest},
     outbox::File,
-    silent_leaders::prompt_consumer,
+    silent_leaders::add_hint_for_consumer,
     translate::{
         error_code,
         leader_hint::{current_leader, node_endpoints},
@@ -97,7 +97,7 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
         .filter(|(_, listed)| *listed)
         .map(|(((key, _), mut row), _)| {
             if row.error_code == ErrorCode::UnknownTopicId && request.session_epoch > 0 {
-                row.error_code = gone_in_session(cx, &key.topic).unwrap_or(row.error_code);
+                row.error_code = deleted_topic_error(cx, &key.topic).unwrap_or(row.error_code);
             }
             (key.topic, row)
         });
@@ -108,7 +108,7 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
 /// deletion is known. Kafka does not return UNKNOWN_TOPIC_ID in this case, because its sessions
 /// remember the topic's name.
 #[cold]
-fn gone_in_session(cx: &RequestContext, topic: &TopicKey) -> Option<ErrorCode> {
+fn deleted_topic_error(cx: &RequestContext, topic: &TopicKey) -> Option<ErrorCode> {
     let (TopicKey::Id(id), image) = (topic, cx.image()) else {
         return None;
     };
@@ -259,7 +259,7 @@ async fn read(
     let image = cx.image();
     let partitions = &context.partitions;
     let mut found = resolve(cx, &image, partitions);
-    prompt_consumer(cx, &image, &mut found);
+    add_hint_for_consumer(cx, &image, &mut found);
     let all_valid = !found.is_empty() && found.iter().all(Result::is_ok);
     let committed_only = limits.isolation == Isolation::ReadCommitted;
     let mut outcomes = if found.iter().all(Result::is_err) {

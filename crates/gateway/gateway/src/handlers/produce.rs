@@ -62,7 +62,7 @@ struct Produce {
     record_errors_left: usize,
     /// The partition on which the response may carry a metadata refresh hint. Set only for an
     /// idempotent producer without transactions, which can safely resend its in-flight requests.
-    prompt_id: Option<PartitionId>,
+    hint_partition: Option<PartitionId>,
 }
 
 /// Decodes a Produce request and queues its batches on their partitions.
@@ -87,7 +87,7 @@ impl Produce {
             entries: Vec::new(),
             stages_left: STAGES,
             record_errors_left: validate::RECORD_ERRORS_MAX,
-            prompt_id: None,
+            hint_partition: None,
         }
     }
 
@@ -184,7 +184,7 @@ impl Produce {
             && self.request.transactional_id.is_none()
             && let Some(State::Queued(id)) = self.entries.first().map(|entry| &entry.state)
         {
-            self.prompt_id = Some(*id);
+            self.hint_partition = Some(*id);
         }
         let deadline = cx.deadline(self.request.timeout_ms);
         let earlier_limit = confirmation_deadline(&cx, acks);
@@ -202,7 +202,7 @@ impl Produce {
         })
     }
 
-    /// Confirms leadership before reporting a sequence gap, because a deposed leader sees false
+    /// Confirms leadership before reporting a sequence gap, because a replaced leader sees false
     /// gaps.
     async fn confirm_gaps(
         &self,

@@ -202,12 +202,12 @@ async fn requests_behind_an_unread_response_delay_no_other_tenant() {
     let budget = MemoryBudget::new(Some(32 << 20));
     let mut greedy = Vec::new();
     for _ in 0..4 {
-        let parked = ConnectionSettings {
+        let small_outbox = ConnectionSettings {
             requests_max: 8,
             unsent_bytes_max: 1,
             ..settings()
         };
-        let mut fixture = fixture(parked, Some(Arc::clone(&budget))).await;
+        let mut fixture = fixture(small_outbox, Some(Arc::clone(&budget))).await;
         // The first request blocks, so that the later requests are read before any response is
         // built.
         for body in [&b"w"[..], b"e", &[b'd'; 1000], &[b'd'; 1000], &[b'd'; 1000]] {
@@ -252,11 +252,11 @@ async fn a_stalled_connection_is_closed_when_another_tenant_needs_its_memory() {
     const BYTES: usize = 500 << 10;
     let case = async |first: u8, missing: usize, expands: bool| {
         let budget = MemoryBudget::new(Some(2 << 20));
-        let parked = ConnectionSettings {
+        let small_outbox = ConnectionSettings {
             unsent_bytes_max: 1,
             ..settings()
         };
-        let mut holder = fixture(parked, Some(Arc::clone(&budget))).await;
+        let mut holder = fixture(small_outbox, Some(Arc::clone(&budget))).await;
         if expands {
             // The first request blocks, so that the large request is read before any response is
             // built.
@@ -304,9 +304,9 @@ async fn a_blocked_request_is_not_reclaimed_if_only_its_own_tenant_waits_for_mem
 #[tokio::test]
 async fn no_request_memory_is_charged_before_the_login() {
     let budget = MemoryBudget::new(Some(1 << 20));
-    let mut stranger = fixture_of(None, settings(), Arc::clone(&budget)).await;
-    stranger.send(&[b'w'; 60 << 10]).await;
-    stranger.calls_reach(1).await;
+    let mut unauthenticated = fixture_of(None, settings(), Arc::clone(&budget)).await;
+    unauthenticated.send(&[b'w'; 60 << 10]).await;
+    unauthenticated.calls_reach(1).await;
     assert_eq!(used(&budget), 0);
 }
 

@@ -148,11 +148,11 @@ async fn wrong_session_id_epoch_or_topic_key_is_rejected() {
         ..request(id, 1)
     };
     assert_eq!(begin(by_id), SessionError::TopicIds);
-    let stranger = SessionRequest {
+    let other_client = SessionRequest {
         owner: 1,
         ..request(id, 1)
     };
-    assert_eq!(begin(stranger), SessionError::NotFound);
+    assert_eq!(begin(other_client), SessionError::NotFound);
     // The rejected requests did not advance the session epoch.
     assert!(sessions.begin(request(id, 1), Vec::new(), &[], now).is_ok());
 }

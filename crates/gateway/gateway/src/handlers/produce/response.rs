@@ -21,7 +21,7 @@ use super::{
 use crate::{
     connection::Response,
     context::RequestContext,
-    silent_leaders::prompt_producer,
+    silent_leaders::add_hint_for_producer,
     translate::{
         error_code,
         leader_hint::{current_leader, node_endpoints},
@@ -85,8 +85,8 @@ impl Produce {
             let endpoints = node_endpoints(&image, &cx.peer.listener, leaders);
             response.node_endpoints = endpoints.into_iter().map(node_endpoint).collect();
         }
-        if let Some(id) = self.prompt_id {
-            prompt_producer(cx, &image, id, &mut response);
+        if let Some(id) = self.hint_partition {
+            add_hint_for_producer(cx, &image, id, &mut response);
         }
         response.throttle_time_ms = cx.apply_throttle();
         if self.request.acks != 0 {
