@@ -43,7 +43,7 @@ const NO_PRODUCER: i64 = -1;
 pub struct DiskJob {
     pub partition: PartitionId,
     /// The checkpoint to write; `None` for a read.
-    draft: Option<Draft>,
+    builder: Option<CheckpointBuilder>,
 }
 
 /// The result of a [`DiskJob`], which the driver passes back to the runtime.
@@ -58,19 +58,19 @@ impl DiskJob {
     pub(crate) fn read(partition: PartitionId) -> DiskJob {
         DiskJob {
             partition,
-            draft: None,
+            builder: None,
         }
     }
 
-    pub(crate) fn write(partition: PartitionId, draft: Draft) -> DiskJob {
+    pub(crate) fn write(partition: PartitionId, builder: CheckpointBuilder) -> DiskJob {
         DiskJob {
             partition,
-            draft: Some(draft),
+            builder: Some(builder),
         }
     }
 
     pub(crate) fn is_read(&self) -> bool {
-        self.draft.is_none()
+        self.builder.is_none()
     }
 
     /// Runs the job in the partition's directory, or skips it if there is none. Failures are not
@@ -84,14 +84,14 @@ impl DiskJob {
             return self.skipped();
         };
         let partition = self.partition;
-        let Some(draft) = self.draft else {
+        let Some(builder) = self.builder else {
             return DiskResult(DiskOutcome::Read(
                 partition,
                 read::<S>(files, &dir, partition),
             ));
         };
-        let offset = draft.offset;
-        match write::<S>(files, &dir, &draft.finish()) {
+        let offset = builder.offset;
+        match write::<S>(files, &dir, &builder.finish()) {
             Ok(()) => info!(coordinator = S::NAME, %partition, %offset, "wrote checkpoint"),
             Err(error) => warn!(coordinator = S::NAME, %partition, %error, "write checkpoint"),
         }
@@ -100,7 +100,7 @@ impl DiskJob {
 
     /// Returns the result of a job that could not run.
     pub(crate) fn skipped<R>(&self) -> DiskResult<R> {
-        DiskResult(match self.draft {
+        DiskResult(match self.builder {
             Some(_) => DiskOutcome::Written,
             None => DiskOutcome::Read(self.partition, None),
         })
@@ -108,7 +108,7 @@ impl DiskJob {
 }
 
 /// A checkpoint that is being encoded.
-pub(crate) struct Draft {
+pub(crate) struct CheckpointBuilder {
     format: Format,
     offset: Offset,
     bytes: Vec<u8>,
@@ -120,14 +120,14 @@ pub(crate) struct Draft {
     after: Option<String>,
 }
 
-impl Draft {
+impl CheckpointBuilder {
     /// Starts a checkpoint. Returns `None` if an open transaction cannot be encoded, or if the
     /// position has no leader epoch, which is needed to check the checkpoint against the log.
     pub(crate) fn begin<S: StateMachine>(
         id: PartitionId,
         position: Position,
         machine: &S,
-    ) -> Option<Draft> {
+    ) -> Option<CheckpointBuilder> {
         let epoch = position.epoch?;
         let mut bytes = Vec::with_capacity(SLICE_BYTES);
         bytes.put_bytes(0, HEADER_BYTES);
@@ -139,7 +139,7 @@ impl Draft {
         for (producer, record) in machine.open_transactions() {
             put::<S>(&mut open_transactions, producer.get(), record)?;
         }
-        Some(Draft {
+        Some(CheckpointBuilder {
             format: S::CHECKPOINT_FORMAT,
             offset: position.offset,
             bytes,
@@ -326,12 +326,12 @@ mod tests {
         state
     }
 
-    fn begin(state: &Coordinator) -> Draft {
+    fn begin(state: &Coordinator) -> CheckpointBuilder {
         let position = Position {
             offset: Offset::saturating(4_001),
             epoch: LeaderEpoch::new(6),
         };
-        Draft::begin(id(1), position, state).unwrap()
+        CheckpointBuilder::begin(id(1), position, state).unwrap()
     }
 
     fn restore(checkpoint: Checkpoint<OffsetsRecord>) -> Coordinator {
@@ -343,12 +343,12 @@ mod tests {
     }
 
     fn encode(state: &Coordinator) -> (Vec<u8>, usize) {
-        let mut draft = begin(state);
+        let mut builder = begin(state);
         let mut slices = 1;
-        while !draft.add(state).unwrap() {
+        while !builder.add(state).unwrap() {
             slices += 1;
         }
-        (draft.finish(), slices)
+        (builder.finish(), slices)
     }
 
     #[test]
@@ -375,11 +375,11 @@ mod tests {
     fn a_transaction_that_commits_during_a_checkpoint_survives_a_restart() {
         let mut state = state();
         state.apply_transactional(NOW, ProducerId(5), record(0, 7));
-        let mut draft = begin(&state);
-        assert_eq!(draft.add(&state), Some(false));
+        let mut builder = begin(&state);
+        assert_eq!(builder.add(&state), Some(false));
         state.end_transaction(NOW, ProducerId(5), true);
-        while !draft.add(&state).unwrap() {}
-        let mut restored = restore(decode::<Coordinator>(id(1), &draft.finish()).unwrap());
+        while !builder.add(&state).unwrap() {}
+        let mut restored = restore(decode::<Coordinator>(id(1), &builder.finish()).unwrap());
         restored.end_transaction(NOW, ProducerId(5), true);
         assert_eq!(restored.committed(), state.committed());
     }

@@ -49,7 +49,7 @@ const STALL_MS: u64 = 1_000;
 /// a rejected client backs off for longer and may drop or reorder its commit.
 const LOAD_WAIT_MS: u64 = 500;
 /// Maximum number of calls that wait for a partition to load; further calls are rejected.
-const PARKED_MAX: usize = 1_024;
+const AWAITING_LOAD_MAX: usize = 1_024;
 
 /// A partition of the internal topic for which this broker is the active coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub struct Runtime<S: StateMachine> {
     env: Env<S>,
     partitions: BTreeMap<PartitionId, Partition<S>>,
     /// Calls that wait for their partition to load, with their deadlines, oldest first.
-    parked: VecDeque<(MonotonicMs, Box<dyn AnyCall<S>>)>,
+    awaiting_load: VecDeque<(MonotonicMs, Box<dyn AnyCall<S>>)>,
     checkpointer: Checkpointer,
     tailer: Tailer,
     next_expiry: MonotonicMs,
@@ -91,7 +91,7 @@ impl<S: StateMachine> Runtime<S> {
         Runtime {
             is_expiry_held: Box::new(|| false),
             partitions: BTreeMap::new(),
-            parked: VecDeque::new(),
+            awaiting_load: VecDeque::new(),
             checkpointer: Checkpointer::Idle(start.plus_ms(config.checkpoint_interval_ms)),
             tailer: Tailer::default(),
             next_expiry: start.plus_ms(config.expiry_interval_ms.clamp(1, FIRST_EXPIRY_MS)),
@@ -123,8 +123,8 @@ impl<S: StateMachine> Runtime<S> {
         self.on_event(event);
         self.fire_timers();
         self.poll_replicas();
-        for (deadline, call) in std::mem::take(&mut self.parked) {
-            self.serve_or_park(call, deadline);
+        for (deadline, call) in std::mem::take(&mut self.awaiting_load) {
+            self.serve_or_await_load(call, deadline);
         }
         for partition in self.partitions.values_mut() {
             partition.finish_step(&mut self.env);
@@ -283,7 +283,7 @@ impl<S: StateMachine> Runtime<S> {
     fn on_request(&mut self, request: Request<S>) {
         match request.0 {
             RequestKind::Call(call) => {
-                self.serve_or_park(call, self.env.now.monotonic.plus_ms(LOAD_WAIT_MS));
+                self.serve_or_await_load(call, self.env.now.monotonic.plus_ms(LOAD_WAIT_MS));
             }
             RequestKind::Scan(scan) if self.is_loading() => {
                 scan(Err(CoordinatorError::LoadInProgress))
@@ -299,14 +299,15 @@ impl<S: StateMachine> Runtime<S> {
         }
     }
 
-    fn serve_or_park(&mut self, call: Box<dyn AnyCall<S>>, deadline: MonotonicMs) {
+    fn serve_or_await_load(&mut self, call: Box<dyn AnyCall<S>>, deadline: MonotonicMs) {
         let id = self.led_partition(call.key());
         let Some(partition) = id.and_then(|id| self.partitions.get_mut(&id)) else {
             return call.reject(CoordinatorError::NotCoordinator);
         };
-        let may_wait = self.env.now.monotonic < deadline && self.parked.len() < PARKED_MAX;
+        let may_wait =
+            self.env.now.monotonic < deadline && self.awaiting_load.len() < AWAITING_LOAD_MAX;
         if partition.active().is_none() && may_wait && call.waits_for_load() {
-            self.parked.push_back((deadline, call));
+            self.awaiting_load.push_back((deadline, call));
         } else {
             partition.serve(&mut self.env, call);
         }
@@ -384,7 +385,7 @@ impl<S: StateMachine> Runtime<S> {
         self.partitions
             .values()
             .filter_map(Partition::next_deadline)
-            .chain(self.parked.front().map(|(deadline, _)| *deadline))
+            .chain(self.awaiting_load.front().map(|(deadline, _)| *deadline))
             .chain(self.checkpointer.next_deadline(self.env.now.monotonic))
             .fold(self.next_poll.min(self.next_expiry), MonotonicMs::min)
     }

@@ -86,7 +86,7 @@ impl Coordinator {
         self.recreate_group(now, &record);
         let group_id = record.group_id().to_owned();
         self.committed.apply(now.monotonic, record);
-        self.recharge(&group_id);
+        self.update_charge(&group_id);
     }
 
     /// Recreates a live group if an offset or owner record for it is committed after the group was
@@ -120,7 +120,7 @@ impl Coordinator {
         self.recreate_group(now, &record);
         let group_id = record.group_id().to_owned();
         self.committed.apply_transactional(producer_id, record);
-        self.recharge(&group_id);
+        self.update_charge(&group_id);
     }
 
     pub fn end_transaction(&mut self, now: Now, producer_id: ProducerId, commit: bool) {
@@ -128,7 +128,7 @@ impl Coordinator {
         self.committed
             .end_transaction(now.monotonic, producer_id, commit);
         for group_id in group_ids {
-            self.recharge(&group_id);
+            self.update_charge(&group_id);
         }
     }
 
@@ -165,7 +165,7 @@ impl Coordinator {
             fail_waiter(purpose, &error, &mut self.outbox);
         }
         self.forget_groups();
-        self.recharge_all();
+        self.update_all_charges();
     }
 
     fn forget_groups(&mut self) {
@@ -322,7 +322,7 @@ impl Coordinator {
                 &mut self.outbox,
             );
         }
-        self.recharge_members(group_id);
+        self.update_charge_with_members(group_id);
         self.store_owner(group_id);
         let wanted = self.groups.get(group_id).and_then(Group::next_deadline);
         let scheduled = self.scheduled.get(group_id).copied();

@@ -154,7 +154,7 @@ impl Group {
 
     /// Returns whether the next member to join decides the group's type: the group has no members
     /// and is not a share group.
-    pub(crate) fn is_vacant(&self) -> bool {
+    pub(crate) fn can_change_type(&self) -> bool {
         self.member_count() == 0 && self.group_type() != GroupType::Share
     }
 
@@ -162,7 +162,7 @@ impl Group {
     /// group is never idle: it lasts until it is deleted.
     pub(crate) fn is_idle(&self) -> bool {
         self.is_empty()
-            && self.is_vacant()
+            && self.can_change_type()
             && !self
                 .classic()
                 .is_some_and(ClassicGroup::has_pending_members)

@@ -72,7 +72,7 @@ pub use request::{
 };
 pub use source_state::{Inputs, OffsetKey, ReplayError, SourceState, StateTopic};
 pub use subscription::subscribed_topics;
-pub use topics::{LogCut, Topics};
+pub use topics::{Topics, Truncation};
 
 #[cfg(test)]
 mod scenarios;

@@ -44,7 +44,7 @@ pub use self::{
 
 use self::{
     streams::{StreamsState, Topology},
-    unit::Claims,
+    unit::UnitLocks,
 };
 
 /// The member epoch of a request to join or rejoin.
@@ -77,7 +77,7 @@ pub struct Membership {
     members: BTreeMap<String, Member>,
     /// The current member id for each `group.instance.id`.
     instances: BTreeMap<String, String>,
-    claims: Claims,
+    unit_locks: UnitLocks,
     /// When the assignor last ran.
     assigned_at: Option<MonotonicMs>,
     /// Whether the assignor's input may have changed within the group epoch.
@@ -225,7 +225,7 @@ impl Membership {
     fn insert(&mut self, member_id: &str, mut member: Member) {
         let process = &member.profile.process_id;
         for units in [&mut member.holding.assigned, &mut member.holding.revoking] {
-            units.retain(|unit, _| self.claims.acquire(*unit, process));
+            units.retain(|unit, _| self.unit_locks.acquire(*unit, process));
         }
         let holding = &mut member.holding;
         holding
@@ -249,7 +249,7 @@ impl Membership {
     fn take(&mut self, member_id: &str) -> Option<Member> {
         let member = self.members.remove(member_id)?;
         for unit in member.held() {
-            self.claims.release(unit, &member.profile.process_id);
+            self.unit_locks.release(unit, &member.profile.process_id);
         }
         if let Some(instance) = &member.profile.instance_id {
             self.instances.remove(instance);
@@ -271,7 +271,7 @@ impl Membership {
             // days.
             self.members = BTreeMap::new();
             self.instances = BTreeMap::new();
-            self.claims = Claims::default();
+            self.unit_locks = UnitLocks::default();
             self.target_units = 0;
         }
     }

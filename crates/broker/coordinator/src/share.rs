@@ -7,8 +7,9 @@
 //! # Invariants
 //! * A record has at most one live lock (guarantee `share-group-delivery`).
 //! * An acknowledgement succeeds, and a record is delivered, only after a later *sync* has
-//!   succeeded: a call that stores the state at the group coordinator. The sync fails for a deposed
-//!   leader, and for a state from before an offset reset (guarantee `share-group-delivery`).
+//!   succeeded: a call that stores the state at the group coordinator. The sync fails for a
+//!   replaced leader, and for a state from before an offset reset (guarantee
+//!   `share-group-delivery`).
 //! * The start offset moves past a record only when that record is accepted, rejected, at the
 //!   delivery limit, aborted or no longer in the log (guarantee `share-group-delivery`).
 

@@ -22,12 +22,17 @@ pub trait Topics {
         false
     }
     /// Returns whether the promotion of a mirror truncated a log between two of its leader epochs.
-    fn cut_between(&self, _id: PartitionId, _earlier: LeaderEpoch, _later: LeaderEpoch) -> LogCut {
-        LogCut::None
+    fn truncation_between(
+        &self,
+        _id: PartitionId,
+        _earlier: LeaderEpoch,
+        _later: LeaderEpoch,
+    ) -> Truncation {
+        Truncation::None
     }
     /// Returns the offset to which the forced promotion of a mirror is about to truncate a
     /// partition.
-    fn pending_cut(&self, _name: &str, _partition: PartitionIndex) -> Option<Offset> {
+    fn pending_truncation(&self, _name: &str, _partition: PartitionIndex) -> Option<Offset> {
         None
     }
     /// Returns the partition's previous topic id if its log was imported from a stray directory.
@@ -36,9 +41,9 @@ pub trait Topics {
     }
 }
 
-/// The result of [`Topics::cut_between`].
+/// The result of [`Topics::truncation_between`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogCut {
+pub enum Truncation {
     None,
     /// The log was truncated to this offset, so later offsets may now hold other records.
     At(Offset),

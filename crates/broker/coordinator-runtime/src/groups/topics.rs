@@ -1,6 +1,6 @@
 //! Resolves the group coordinator's topic lookups against the metadata image.
 
-use ottla_coordinator::{LogCut, Topics};
+use ottla_coordinator::{Topics, Truncation};
 use ottla_metadata::{Image, MirrorState, PromotionMode};
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 
@@ -21,24 +21,29 @@ impl Topics for ImageTopics<'_> {
         self.0.soft_deleted_topics.contains_key(&topic_id)
     }
 
-    fn cut_between(&self, id: PartitionId, earlier: LeaderEpoch, later: LeaderEpoch) -> LogCut {
+    fn truncation_between(
+        &self,
+        id: PartitionId,
+        earlier: LeaderEpoch,
+        later: LeaderEpoch,
+    ) -> Truncation {
         // Leader epoch 0 marks an offset that was imported or reset. A mirrored partition never has
         // a leader in that epoch, so no truncation applies to such an offset.
         let Some(record) = self.0.partition(id).filter(|_| earlier > LeaderEpoch::ZERO) else {
-            return LogCut::None;
+            return Truncation::None;
         };
         match &record.inherited().promotion {
             Some(promotion) if (earlier..later).contains(&promotion.last_epoch) => {
-                LogCut::At(promotion.bounds.end)
+                Truncation::At(promotion.bounds.end)
             }
             None if later > record.leader_epoch() && self.0.mirror_bounds(id).is_some() => {
-                LogCut::Unknown
+                Truncation::Unknown
             }
-            Some(_) | None => LogCut::None,
+            Some(_) | None => Truncation::None,
         }
     }
 
-    fn pending_cut(&self, name: &str, partition: PartitionIndex) -> Option<Offset> {
+    fn pending_truncation(&self, name: &str, partition: PartitionIndex) -> Option<Offset> {
         let image = Some(self.0).filter(|image| !image.mirrored.is_empty())?;
         let topic_id = *image.topic_ids.get(name)?;
         let mirror = image.mirrors.get(&image.mirrored.get(&topic_id)?.mirror)?;

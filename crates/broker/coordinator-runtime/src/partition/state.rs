@@ -7,7 +7,7 @@ use ottla_coordinator::Now;
 use ottla_types::{MonotonicMs, Offset};
 
 use crate::{
-    checkpoint::{Checkpoint, Draft},
+    checkpoint::{Checkpoint, CheckpointBuilder},
     machine::StateMachine,
     tail::{DecodedBatch, Position},
 };
@@ -25,7 +25,7 @@ pub(crate) struct ReplayedState<S> {
     /// The offset below which compaction had removed tombstones when the replay from the log start
     /// began. Zero if the replay began at a checkpoint.
     purged_offset: Offset,
-    pub(crate) draft: Option<Draft>,
+    pub(crate) checkpoint_builder: Option<CheckpointBuilder>,
     pub(crate) checkpoint_offset: Offset,
     /// The earliest time for the next checkpoint.
     pub(crate) checkpoint_after: MonotonicMs,
@@ -38,7 +38,7 @@ impl<S: StateMachine> ReplayedState<S> {
             position: None,
             matches_log: false,
             purged_offset: Offset::ZERO,
-            draft: None,
+            checkpoint_builder: None,
             checkpoint_offset: Offset::ZERO,
             checkpoint_after: MonotonicMs(0),
         }

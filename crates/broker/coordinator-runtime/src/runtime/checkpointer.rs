@@ -7,7 +7,7 @@ use tracing::warn;
 use ottla_types::{MonotonicMs, PartitionId};
 
 use crate::{
-    checkpoint::{DiskJob, Draft},
+    checkpoint::{CheckpointBuilder, DiskJob},
     machine::StateMachine,
     partition::{Env, Partition},
     work::Work,
@@ -56,7 +56,7 @@ impl Checkpointer {
             if let Some(job) = encode_slice(partition) {
                 env.work.push(Work::Disk(job));
                 *self = Checkpointer::Writing;
-            } else if partition.state.draft.is_some() {
+            } else if partition.state.checkpoint_builder.is_some() {
                 *self = Checkpointer::Encoding(id);
             }
         }
@@ -70,7 +70,7 @@ pub(super) fn final_checkpoint<S: StateMachine>(
 ) -> Option<DiskJob> {
     begin(env, partition);
     let mut job = None;
-    while partition.state.draft.is_some() {
+    while partition.state.checkpoint_builder.is_some() {
         job = encode_slice(partition);
     }
     job
@@ -82,7 +82,11 @@ fn begin<S: StateMachine>(env: &Env<S>, partition: &mut Partition<S>) -> Option<
     if state.since_checkpoint() < env.config.checkpoint_records_min {
         return None;
     }
-    state.draft = Some(Draft::begin(partition.id, state.position?, &state.machine)?);
+    state.checkpoint_builder = Some(CheckpointBuilder::begin(
+        partition.id,
+        state.position?,
+        &state.machine,
+    )?);
     state.checkpoint_offset = state.offset();
     state.checkpoint_after = env.now.monotonic.plus_ms(env.config.checkpoint_interval_ms);
     Some(partition.id)
@@ -90,10 +94,10 @@ fn begin<S: StateMachine>(env: &Env<S>, partition: &mut Partition<S>) -> Option<
 
 /// Encodes the next slice of a checkpoint, and returns the job that writes it once it is complete.
 fn encode_slice<S: StateMachine>(partition: &mut Partition<S>) -> Option<DiskJob> {
-    let mut draft = partition.state.draft.take()?;
-    match draft.add(&partition.state.machine) {
-        Some(true) => return Some(DiskJob::write(partition.id, draft)),
-        Some(false) => partition.state.draft = Some(draft),
+    let mut checkpoint_builder = partition.state.checkpoint_builder.take()?;
+    match checkpoint_builder.add(&partition.state.machine) {
+        Some(true) => return Some(DiskJob::write(partition.id, checkpoint_builder)),
+        Some(false) => partition.state.checkpoint_builder = Some(checkpoint_builder),
         None => warn!(partition = %partition.id, "coordinator state is too large to checkpoint"),
     }
     None

@@ -169,7 +169,7 @@ impl ClassicGroup {
                 return Ok(());
             }
             ClassicState::CompletingRebalance if same => {
-                member.park_join(token, step.out);
+                member.hold_join(token, step.out);
                 return Ok(());
             }
             ClassicState::CompletingRebalance => {}
@@ -183,7 +183,7 @@ impl ClassicGroup {
         }
         member.update(request);
         member.renew_session(step.now.monotonic);
-        member.park_join(token, step.out);
+        member.hold_join(token, step.out);
         self.rebalance_or_complete(step, cause.of([member_id]));
         Ok(())
     }
@@ -239,7 +239,7 @@ impl ClassicGroup {
             return;
         }
         if let Some(member) = self.members.get_mut(&member_id) {
-            member.park_join(token, step.out);
+            member.hold_join(token, step.out);
         }
         let cause = if same_topics {
             RebalanceCause::Joined

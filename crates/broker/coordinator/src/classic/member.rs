@@ -125,8 +125,8 @@ impl Member {
     /// SyncGroup cannot send heartbeats and does not expire, except a new member, which has a
     /// longer deadline.
     pub(super) fn is_expired(&self, now: MonotonicMs) -> bool {
-        let parked = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
-        self.session_deadline <= now && (self.is_new || !parked)
+        let is_waiting = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
+        self.session_deadline <= now && (self.is_new || !is_waiting)
     }
 
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
@@ -152,7 +152,7 @@ impl Member {
 
     /// Holds a JoinGroup request until the join phase ends. If an earlier JoinGroup of the member
     /// is still waiting, that request fails with `RebalanceInProgress`.
-    pub(super) fn park_join(&mut self, token: ReplyToken, out: &mut Outbox) {
+    pub(super) fn hold_join(&mut self, token: ReplyToken, out: &mut Outbox) {
         if let Some(earlier) = self.awaiting_join.replace(token) {
             out.join(earlier, Err(GroupError::RebalanceInProgress));
         }
@@ -160,7 +160,7 @@ impl Member {
 
     /// Holds a SyncGroup request until the assignment is committed. If an earlier SyncGroup of the
     /// member is still waiting, that request fails with `RebalanceInProgress`.
-    pub(super) fn park_sync(&mut self, token: ReplyToken, out: &mut Outbox) {
+    pub(super) fn hold_sync(&mut self, token: ReplyToken, out: &mut Outbox) {
         if let Some(earlier) = self.awaiting_sync.replace(token) {
             out.sync(earlier, Err(GroupError::RebalanceInProgress));
         }

@@ -56,7 +56,7 @@ impl ClassicGroup {
     fn await_assignment(&mut self, step: &mut Step<'_>, request: &SyncRequest, token: ReplyToken) {
         self.pending_sync.remove(&request.member_id);
         if let Some(member) = self.members.get_mut(&request.member_id) {
-            member.park_sync(token, step.out);
+            member.hold_sync(token, step.out);
         }
         // Accept only the leader's first assignment in a generation. A retried SyncGroup waits
         // until that assignment is committed.

@@ -149,12 +149,12 @@ impl Coordinator {
 
     /// Charges `cost` to the group until the write completes.
     pub(super) fn reserve(&mut self, group_id: &str, write: PersistToken, cost: Cost) {
-        self.recharge(group_id);
+        self.update_charge(group_id);
         if let Some(account) = self.accounts.groups.get_mut(group_id) {
             account.reserved = account.reserved + cost;
             let reservation = (group_id.to_owned(), cost);
             self.accounts.reservations.insert(write, reservation);
-            self.recharge(group_id);
+            self.update_charge(group_id);
         }
     }
 
@@ -163,17 +163,17 @@ impl Coordinator {
             && let Some(account) = self.accounts.groups.get_mut(&group_id)
         {
             account.reserved = account.reserved - cost;
-            self.recharge(&group_id);
+            self.update_charge(&group_id);
         }
     }
 
     /// Updates the memory charge of a group whose live members have not changed.
-    pub(super) fn recharge(&mut self, group_id: &str) {
+    pub(super) fn update_charge(&mut self, group_id: &str) {
         self.update_account(group_id, None);
     }
 
     /// Updates the memory charge of a group, including its live members.
-    pub(super) fn recharge_members(&mut self, group_id: &str) {
+    pub(super) fn update_charge_with_members(&mut self, group_id: &str) {
         let member_bytes = self.groups.get(group_id).map(Group::member_bytes);
         self.update_account(group_id, member_bytes);
     }
@@ -226,14 +226,14 @@ impl Coordinator {
 
     /// Updates all charges after the leadership was lost, which releases the memory of live groups
     /// and of writes in flight.
-    pub(super) fn recharge_all(&mut self) {
+    pub(super) fn update_all_charges(&mut self) {
         self.accounts.reservations.clear();
         for account in self.accounts.groups.values_mut() {
             account.reserved = Cost::default();
             account.is_writing_owner = false;
         }
         for group_id in Vec::from_iter(self.accounts.groups.keys().cloned()) {
-            self.recharge(&group_id);
+            self.update_charge(&group_id);
         }
     }
 

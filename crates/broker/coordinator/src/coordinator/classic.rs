@@ -35,7 +35,7 @@ impl Coordinator {
             .entry(group_id.clone())
             .or_insert_with(|| Group::new(group_id, now));
         if group.membership().is_some() && !group.is_dead() {
-            if !group.is_vacant() {
+            if !group.can_change_type() {
                 return self.join_other_type(now, request, unique, topics, token);
             }
             group.convert(now, None);
@@ -62,7 +62,7 @@ impl Coordinator {
     /// group with members is skipped, because it checks its own growth.
     fn admit_join(&mut self, request: &JoinRequest) -> Result<(), GroupError> {
         let group = self.groups.get(&request.group_id);
-        if group.is_some_and(|group| group.membership().is_some() && !group.is_vacant()) {
+        if group.is_some_and(|group| group.membership().is_some() && !group.can_change_type()) {
             return Ok(());
         }
         let classic = group.and_then(Group::classic);

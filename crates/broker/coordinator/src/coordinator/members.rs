@@ -60,7 +60,7 @@ impl Coordinator {
         group
             .ok_or(GroupError::GroupIdNotFound)?
             .update_description(update)?;
-        self.recharge_members(&group_id);
+        self.update_charge_with_members(&group_id);
         Ok(())
     }
 
@@ -84,7 +84,7 @@ impl Coordinator {
             Some(membership) => serve(membership),
             None if beat.epoch != JOIN_EPOCH => Err(GroupError::GroupIdNotFound),
             None => self
-                .vacancy(now, group_id, beat.group_type, topics)
+                .membership_for_join(now, group_id, beat.group_type, topics)
                 .and_then(|mut membership| {
                     membership.allow(self.accounts.allowance(group_id));
                     let response = serve(&mut membership)?;
@@ -97,7 +97,7 @@ impl Coordinator {
 
     /// Returns the state that a group would start with if a member of `group_type` joined. The id
     /// must be unused, or belong to a group that can be converted to that type.
-    pub(crate) fn vacancy(
+    pub(crate) fn membership_for_join(
         &self,
         now: Now,
         group_id: &str,
@@ -239,7 +239,7 @@ impl Coordinator {
                 // one. The refusal is logged elsewhere.
                 let _ = membership.update_target(now, 0, |group| assign(group, default, topics));
             }
-            self.recharge_members(&group_id);
+            self.update_charge_with_members(&group_id);
         }
     }
 }

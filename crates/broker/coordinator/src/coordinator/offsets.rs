@@ -195,8 +195,8 @@ impl Coordinator {
         // not retry ILLEGAL_GENERATION, but rejoin and resume from their committed offsets.
         if matches!(kind, CommitKind::Plain | CommitKind::Transactional)
             && topics
-                .pending_cut(topic, partition.partition)
-                .is_some_and(|cut| partition.offset > cut.get())
+                .pending_truncation(topic, partition.partition)
+                .is_some_and(|end| partition.offset > end.get())
         {
             return Err(GroupError::IllegalGeneration);
         }

@@ -95,8 +95,9 @@ impl Coordinator {
             return self.outbox.reply(token, Reply::AlterShares(Ok(())));
         }
         // As for a consumer group, reject offsets beyond a pending truncation of the log.
-        let truncation_of =
-            |id: &PartitionId| topics.pending_cut(topics.topic_name(id.topic_id)?, id.partition);
+        let truncation_of = |id: &PartitionId| {
+            topics.pending_truncation(topics.topic_name(id.topic_id)?, id.partition)
+        };
         let is_beyond_truncation = offsets
             .iter()
             .any(|(id, offset)| truncation_of(id).is_some_and(|end| *offset > Some(end)));
@@ -131,7 +132,7 @@ impl Coordinator {
         }
         if result == Err(GroupError::GroupIdNotFound) {
             result = self
-                .vacancy(now, group_id, GroupType::Share, topics)
+                .membership_for_join(now, group_id, GroupType::Share, topics)
                 .map(|membership| {
                     self.install(now, group_id, membership);
                     self.schedule(group_id);

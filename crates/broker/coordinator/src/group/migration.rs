@@ -40,7 +40,7 @@ impl Group {
     ) -> Result<Membership, GroupError> {
         self.check_alive()?;
         let empty = Membership::new(&self.id, group_type, rules);
-        if self.is_vacant() && group_type != GroupType::Share {
+        if self.can_change_type() && group_type != GroupType::Share {
             return Ok(empty);
         }
         let may_upgrade = group_type == GroupType::Consumer && rules.consumer.upgrade;

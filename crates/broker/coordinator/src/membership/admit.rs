@@ -191,7 +191,7 @@ impl Membership {
     /// its instance id, until the session times out.
     fn suspend(&mut self, member_id: &str) {
         if let Some(member) = self.members.get_mut(member_id) {
-            member.finish_revocation(&mut self.claims);
+            member.finish_revocation(&mut self.unit_locks);
             member.holding.epoch = STATIC_LEAVE_EPOCH;
             self.changes
                 .insert(MembershipKey::Assignment(member_id.to_owned()));

@@ -294,7 +294,7 @@ impl Membership {
             || member
                 .target
                 .iter()
-                .any(|unit| self.claims.is_free(*unit, &None));
+                .any(|unit| self.unit_locks.is_free(*unit, &None));
         if must_rejoin {
             let deadline = member.start_rebalance(now);
             self.wake_by(deadline);

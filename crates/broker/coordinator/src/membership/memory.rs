@@ -61,7 +61,7 @@ impl Membership {
         if members == 0 {
             return streams;
         }
-        let units = targets.max(self.claims.len());
+        let units = targets.max(self.unit_locks.len());
         let keys = 2 * members * self.group_id_bytes;
         MAPS_BYTES + streams + self.streams.input_bytes + member_bytes + keys + units * UNIT_BYTES
     }

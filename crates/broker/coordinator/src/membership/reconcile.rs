@@ -13,7 +13,7 @@ use crate::{GroupError, MembershipKey, Now, Topics};
 
 use super::{
     Assigned, GroupType, JOIN_EPOCH, Member, MemberHeartbeat, Membership, Role, Unit, Units,
-    storage, unit::Claims,
+    storage, unit::UnitLocks,
 };
 
 impl Membership {
@@ -64,7 +64,7 @@ impl Membership {
                     "the assignment exceeds message.max.bytes",
                 ));
             }
-            changed |= member.advance(now, beat, target_epoch, &mut self.claims);
+            changed |= member.advance(now, beat, target_epoch, &mut self.unit_locks);
         }
         if changed {
             self.changes
@@ -106,12 +106,12 @@ impl Member {
         now: Now,
         beat: &MemberHeartbeat,
         target_epoch: i32,
-        claims: &mut Claims,
+        unit_locks: &mut UnitLocks,
     ) -> bool {
         if !self.has_revoked(beat) {
             return false;
         }
-        let mut changed = !self.holding.revoking.is_empty() && self.finish_revocation(claims);
+        let mut changed = !self.holding.revoking.is_empty() && self.finish_revocation(unit_locks);
         // Do not revoke what the member has not reported yet. A join is exempt, because it lists
         // everything that the member uses, as does every request of a classic member.
         if beat.epoch != JOIN_EPOCH && !self.holding.unreported.is_subset(&self.target) {
@@ -124,14 +124,16 @@ impl Member {
             self.start_rebalance(now);
             return true;
         }
-        changed |= self.finish_revocation(claims);
+        changed |= self.finish_revocation(unit_locks);
         if self.holding.epoch != target_epoch {
             self.holding.previous_epoch = beat.epoch;
             self.holding.epoch = target_epoch;
             changed = true;
         }
         for unit in &self.target {
-            if self.held_since(unit).is_none() && claims.acquire(*unit, &self.profile.process_id) {
+            if self.held_since(unit).is_none()
+                && unit_locks.acquire(*unit, &self.profile.process_id)
+            {
                 self.holding.assigned.insert(*unit, target_epoch);
                 if unit.role == Role::Active {
                     self.holding.unreported.insert(*unit);
@@ -170,11 +172,11 @@ impl Member {
     }
 
     /// Releases the partitions or tasks that were being revoked. Returns whether there were any.
-    pub(super) fn finish_revocation(&mut self, claims: &mut Claims) -> bool {
+    pub(super) fn finish_revocation(&mut self, unit_locks: &mut UnitLocks) -> bool {
         self.rebalance_deadline = None;
         let revoked = std::mem::take(&mut self.holding.revoking);
         for unit in revoked.keys() {
-            claims.release(*unit, &self.profile.process_id);
+            unit_locks.release(*unit, &self.profile.process_id);
         }
         !revoked.is_empty()
     }

@@ -60,9 +60,9 @@ type Process = Option<Arc<str>>;
 /// The locks on held partitions or tasks, as (source, partition, scope). The scope is a process id
 /// for a lock within one streams process, or `None` for a lock within the whole group.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Claims(BTreeSet<(u128, i32, Process)>);
+pub(super) struct UnitLocks(BTreeSet<(u128, i32, Process)>);
 
-impl Claims {
+impl UnitLocks {
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }

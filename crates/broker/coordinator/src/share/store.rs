@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, PartitionIndex, TopicId};
 
-use crate::{LogCut, Topics};
+use crate::{Topics, Truncation};
 
 use super::{
     mirrored::MirroredShare,
@@ -124,15 +124,15 @@ impl ShareWrite<'_> {
                     leader_epoch,
                     ..current.clone()
                 };
-                match topics.cut_between(id, current.leader_epoch, leader_epoch) {
-                    LogCut::None => {}
-                    LogCut::At(_) if active(Mutant::ShareGroupNotMovedBack) => {}
-                    LogCut::At(end) => {
+                match topics.truncation_between(id, current.leader_epoch, leader_epoch) {
+                    Truncation::None => {}
+                    Truncation::At(_) if active(Mutant::ShareGroupNotMovedBack) => {}
+                    Truncation::At(end) => {
                         let (start_offset, runs) = MirroredShare::from(current.clone()).up_to(end);
                         next.start_offset = start_offset;
                         next.runs = runs;
                     }
-                    LogCut::Unknown => return SyncResult::Fenced,
+                    Truncation::Unknown => return SyncResult::Fenced,
                 }
                 next
             }

@@ -140,14 +140,14 @@ fn active_quotas(tasks: &[Task], process_of: &[usize]) -> Vec<isize> {
         }
     }
     let share = tasks.len() / members;
-    let claim =
+    let priority =
         |member: usize| Reverse((active[member] > share, active[member] + promotable[member]));
     let mut order = Vec::from_iter(0..members);
-    order.sort_by_key(|member| (process_of[*member], claim(*member), last_task[*member]));
+    order.sort_by_key(|member| (process_of[*member], priority(*member), last_task[*member]));
     let mut ranking = BTreeSet::new();
     for process in order.chunk_by(|a, b| process_of[*a] == process_of[*b]) {
         for (rank, member) in process.iter().enumerate() {
-            ranking.insert((rank * members / process.len(), claim(*member), *member));
+            ranking.insert((rank * members / process.len(), priority(*member), *member));
         }
     }
     let mut quotas = vec![share.cast_signed(); members];

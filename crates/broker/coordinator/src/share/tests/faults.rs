@@ -1,5 +1,5 @@
 //! Two brokers serve one share partition under random failovers and offset resets, with lost,
-//! delayed and repeated syncs and with failed writes. A deposed leader keeps serving (guarantee
+//! delayed and repeated syncs and with failed writes. A replaced leader keeps serving (guarantee
 //! `share-group-delivery`).
 
 use std::collections::{BTreeMap, BTreeSet};
