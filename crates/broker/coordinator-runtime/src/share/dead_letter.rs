@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use ottla_broker::{FetchedRecords, Isolation};
 use ottla_coordinator::share::{DeadLetterCause, DeadLetters};
-use ottla_metadata::{Command, CreateTopic};
+use ottla_metadata::{Command, CreateTopic, Image};
 use ottla_records::{BATCH_OVERHEAD, BatchBuilder, Record, RecordIter, batches, decompress};
 use ottla_types::{Offset, PartitionId};
 
@@ -116,17 +116,7 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), CopyError> {
         if let Some(topic) = route.creation {
             return create(env, topic).await;
         }
-        let target = image.topic(&route.name).ok_or(CopyError::TargetMissing)?;
-        let index = id.partition.get().unsigned_abs() as usize % target.partitions.len().max(1);
-        let partition = *target
-            .partitions
-            .keys()
-            .nth(index)
-            .ok_or(CopyError::TargetWithoutPartition)?;
-        let target = PartitionId {
-            topic_id: target.topic_id,
-            partition,
-        };
+        let target = target_partition(&image, &route.name, id)?;
         let log = broker.leader_log(id, Isolation::ReadUncommitted);
         let log = log.map_err(|_| CopyError::NotLeader)?;
         let Some(first) = letters.first().map(|letters| letters.offsets.start) else {
@@ -173,6 +163,22 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), CopyError> {
         }
     });
     Ok(())
+}
+
+/// Returns the partition of the dead-letter topic `name` that receives the dead letters of
+/// `source`: the source's partition index modulo the topic's partition count.
+fn target_partition(
+    image: &Image,
+    name: &str,
+    source: PartitionId,
+) -> Result<PartitionId, CopyError> {
+    let topic = image.topic(name).ok_or(CopyError::TargetMissing)?;
+    let index = source.partition.get().unsigned_abs() as usize % topic.partitions.len().max(1);
+    let partition = topic.partitions.keys().nth(index);
+    Ok(PartitionId {
+        topic_id: topic.topic_id,
+        partition: *partition.ok_or(CopyError::TargetWithoutPartition)?,
+    })
 }
 
 async fn create(env: &Env, topic: CreateTopic) -> Result<(), CopyError> {

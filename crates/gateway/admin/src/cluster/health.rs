@@ -50,14 +50,16 @@ pub(crate) async fn describe(
         .with_unchecked_logins(unchecked.collect()))
 }
 
-async fn describe_state(
+/// Returns why this broker's metadata is stale, or `None` if it is not known to be. For a client
+/// that may describe the cluster, the controller quorum is asked to confirm the metadata.
+async fn staleness_reason(
     cx: &RequestContext,
     request: &DescribeHealthRequest,
     sees_cluster: bool,
-) -> DescribeHealthResponse {
+) -> Option<String> {
     let broker = cx.broker();
     let timeout = Duration::from_millis(request.confirm_timeout_ms.try_into().unwrap_or(0));
-    let reason = match broker.staleness() {
+    match broker.staleness() {
         // Metadata that has been stale only briefly may be due to a controller election. The
         // barrier waits for the election to end.
         known
@@ -72,7 +74,16 @@ async fn describe_state(
             })
         }
         known => known.map(|staleness| staleness.to_string()),
-    };
+    }
+}
+
+async fn describe_state(
+    cx: &RequestContext,
+    request: &DescribeHealthRequest,
+    sees_cluster: bool,
+) -> DescribeHealthResponse {
+    let broker = cx.broker();
+    let reason = staleness_reason(cx, request, sees_cluster).await;
     let id = broker.broker_id();
     let stale =
         reason.map(|reason| format!("the metadata of broker {id} is stale: {reason}").into());

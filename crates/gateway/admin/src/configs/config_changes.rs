@@ -380,21 +380,28 @@ pub(super) async fn alter(
     .await;
     let mut altered = altered.into_iter();
     let rows = resources.iter().zip(plans).map(|(resource, plan)| {
-        let row = AlterConfigsResourceResponse::default()
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name.clone());
         let result = match plan {
             Ok(Some(_)) => altered.next().unwrap_or_else(missing_result),
             local => local.map(drop),
         };
-        match result {
-            Ok(()) => row,
-            Err(Rejection { code, message }) => row
-                .with_error_code(code.code())
-                .with_error_message(Some(message.into())),
-        }
+        response_row(resource, result)
     });
     rows.collect()
+}
+
+fn response_row(
+    resource: &AlterConfigsResource,
+    result: Result<(), Rejection>,
+) -> AlterConfigsResourceResponse {
+    let row = AlterConfigsResourceResponse::default()
+        .with_resource_type(resource.resource_type)
+        .with_resource_name(resource.resource_name.clone());
+    match result {
+        Ok(()) => row,
+        Err(Rejection { code, message }) => row
+            .with_error_code(code.code())
+            .with_error_message(Some(message.into())),
+    }
 }
 
 #[cfg(test)]
