@@ -3,7 +3,7 @@
 
 use ottla_budget::Tenant;
 
-/// A change of a group, reported for the history of events.
+/// A change of a group, reported for the event history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     pub group_id: String,

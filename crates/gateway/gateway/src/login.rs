@@ -353,7 +353,7 @@ fn failure(request: Option<&RequestContext>, mechanism: Mechanism) -> Response<F
     request.map_or(Response::Close, |cx| last(cx.respond(response)))
 }
 
-/// Marks a response as the connection's last.
+/// Marks a response so that the connection is closed after the response is sent.
 fn last(response: Response<File>) -> Response<File> {
     match response {
         Response::Bytes(bytes) => Response::Last(bytes),

@@ -114,7 +114,8 @@ impl Group {
         };
         self.config();
         self.change(|leader| leader.on_time(broker.clock().now(), led_epoch));
-        self.synced.notify_waiters(); // The tickets of dropped partitions have failed.
+        // Wake the requests that wait for a sync, which fails if their partition was just dropped.
+        self.synced.notify_waiters();
     }
 
     /// Loads and stores share partition state through the group coordinator whenever needed. Never

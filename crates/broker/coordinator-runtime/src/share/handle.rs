@@ -168,7 +168,7 @@ async fn run(groups: Groups, group: Arc<Group>) {
             group.env.broker.clock().sleep(TICK).await;
             group.on_time();
             let mut groups = groups.lock();
-            // The map and this task hold one reference each, and requests hold the others.
+            // The map and this task hold one reference each, so 2 means that no request has one.
             if Arc::strong_count(&group) == 2 && group.leader.lock().is_empty() {
                 return drop(groups.remove(&group.id));
             }

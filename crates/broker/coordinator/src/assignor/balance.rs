@@ -27,7 +27,7 @@ pub(super) fn balance<T>(
                 else {
                     break;
                 };
-                // Stop considering the busiest holder if it has none of these items to give away.
+                // The most loaded holder is not ranked again if it has no item left to give away.
                 let Some(item) = held[donor].pop() else {
                     continue;
                 };

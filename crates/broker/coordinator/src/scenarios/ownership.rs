@@ -30,7 +30,7 @@ enum Step {
         classic: bool,
     },
     Append(AppendOutcome),
-    /// Only this many of the records in flight reach the next coordinator.
+    /// A failover in which only this many of the records in flight reach the next coordinator.
     FailOver(usize),
     Advance(u64),
 }
@@ -45,7 +45,7 @@ struct Client {
     epoch: i32,
     assigned: Units,
     owned: Units,
-    /// What heartbeats report: `owned` as of the last completed reconciliation.
+    /// The partitions that heartbeats report: `owned` as of the last completed reconciliation.
     reconciled: Units,
     /// Until this time, no timeout allows the coordinator to reassign the partitions in `owned`.
     lease: MonotonicMs,

@@ -210,7 +210,7 @@ impl SharePartition {
         Ok(())
     }
 
-    /// Releases the locks for whose owner and expiry time `has_ended` returns true.
+    /// Releases each record lock for which `has_ended(owner, expiry time)` returns true.
     pub(super) fn release(&mut self, has_ended: impl Fn(SessionId, MonotonicMs) -> bool) {
         let rules = self.rules;
         self.update(Offset::ZERO..UNBOUNDED, |state| match state {

@@ -231,7 +231,7 @@ pub enum MarkerResult {
 /// as a [`TxnCompletion`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnOutbound {
-    /// Append these markers on this broker with acks=all.
+    /// Have the given partition leader append these transaction markers with acks=all.
     Markers(BrokerId, Vec<Marker>),
     /// Store these markers of soft-deleted partitions in the metadata, so that an undelete can
     /// append them (guarantee `complete-undelete`).

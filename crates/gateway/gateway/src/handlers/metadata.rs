@@ -258,7 +258,7 @@ fn find(
         if !cx.allows(Operation::Create, Resource::CLUSTER) {
             cx.authorize(Operation::Create, Resource::topic(name))?;
         }
-        // If the tenant has too many creations in progress, skip this one. The client retries.
+        // Skip the automatic creation if the tenant has too many in progress. The client retries.
         if let Ok(slot) = cx
             .shared
             .budgets

@@ -52,7 +52,8 @@ pub struct InternalTopic {
     pub configs: BTreeMap<String, String>,
 }
 
-/// A condition that heartbeat responses report for as long as it lasts.
+/// A status of a streams group, such as a missing topic. Heartbeat responses report the status for
+/// as long as it lasts.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Status {
     #[error("source topics are missing: {}", abbreviated(.0))]

@@ -136,7 +136,8 @@ impl Produce {
 
 /// Returns whether an idempotent producer retries this batch with the same sequence numbers.
 fn is_retriable(error: &InvalidBatch, header: &BatchHeader) -> bool {
-    // Ignore an invalid negative sequence, which would block all of the producer's later batches.
+    // A batch with an invalid negative sequence does not count as idempotent. Otherwise the wait
+    // for its retry would block all of the producer's later batches.
     let is_idempotent = header.producer_id >= 0 && header.base_sequence >= 0;
     is_idempotent
         && match error {
@@ -261,7 +262,8 @@ mod tests {
             batch(0, 1),
         ];
         let mut entries = validate(&settings_with(&["message.max.bytes=400"]), batches);
-        entries[0].reject(ErrorCode::InvalidTxnState.into(), false); // By a later stage.
+        // A stage after validation rejects the first batch.
+        entries[0].reject(ErrorCode::InvalidTxnState.into(), false);
         let remembered = entries.iter().filter_map(|entry| match entry.state {
             State::Rejected(_, Some((id, _))) => Some(id.partition.get()),
             _ => None,
