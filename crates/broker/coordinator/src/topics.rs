@@ -21,12 +21,18 @@ pub trait Topics {
     fn is_soft_deleted(&self, _topic_id: TopicId) -> bool {
         false
     }
-    /// Returns whether the promotion of a mirror has cut a log between two of its leader epochs.
-    fn cut_between(&self, _id: PartitionId, _earlier: LeaderEpoch, _later: LeaderEpoch) -> LogCut {
-        LogCut::None
+    /// Returns whether the promotion of a mirror truncated a log between two of its leader epochs.
+    fn truncation_between(
+        &self,
+        _id: PartitionId,
+        _earlier: LeaderEpoch,
+        _later: LeaderEpoch,
+    ) -> Truncation {
+        Truncation::None
     }
-    /// Returns the offset to which the forced promotion of a mirror is about to cut a partition.
-    fn pending_cut(&self, _name: &str, _partition: PartitionIndex) -> Option<Offset> {
+    /// Returns the offset to which the forced promotion of a mirror is about to truncate a
+    /// partition.
+    fn pending_truncation(&self, _name: &str, _partition: PartitionIndex) -> Option<Offset> {
         None
     }
     /// Returns the partition's previous topic id if its log was imported from a stray directory.
@@ -35,12 +41,13 @@ pub trait Topics {
     }
 }
 
-/// The result of [`Topics::cut_between`].
+/// The result of [`Topics::truncation_between`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogCut {
+pub enum Truncation {
     None,
-    /// The offsets from this one on have other records now.
+    /// The log was truncated to this offset, so later offsets may now hold other records.
     At(Offset),
-    /// The partition is mirrored, and this broker's metadata lacks the later epoch.
+    /// The partition is mirrored, and this broker's metadata does not have the later leader epoch
+    /// yet.
     Unknown,
 }

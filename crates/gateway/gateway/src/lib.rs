@@ -9,8 +9,8 @@
 //! # Invariants
 //! * Responses are sent in request order, and a Produce request's batches are queued before the
 //!   connection's next request is handled.
-//! * What a client can make the gateway hold is bounded, and charged to its tenant (guarantees
-//!   `bounded-resources`, `tenant-fairness`): see `budgets.rs`.
+//! * The memory and other resources that a client can make the gateway hold are bounded, and
+//!   charged to its tenant (guarantees `bounded-resources`, `tenant-fairness`): see `budgets.rs`.
 
 mod audit;
 mod budgets;
@@ -29,7 +29,7 @@ mod offload;
 mod outbox;
 mod pattern;
 mod peer;
-mod prompts;
+mod refresh_hints;
 pub mod quota;
 mod rejection_log;
 mod request_time;

@@ -284,7 +284,8 @@ impl LoginGate {
 }
 
 impl LoginContext {
-    /// Returns the bytes for the client and the login, if complete; `None` if the login failed.
+    /// Processes one SASL message. Returns the bytes for the client and, if the exchange is
+    /// complete, the login. Returns `None` if the login failed.
     async fn step(
         &self,
         exchange: &mut ServerExchange,
@@ -352,7 +353,7 @@ fn failure(request: Option<&RequestContext>, mechanism: Mechanism) -> Response<F
     request.map_or(Response::Close, |cx| last(cx.respond(response)))
 }
 
-/// Marks a response as the connection's last.
+/// Marks a response so that the connection is closed after the response is sent.
 fn last(response: Response<File>) -> Response<File> {
     match response {
         Response::Bytes(bytes) => Response::Last(bytes),

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     connection::Response,
     context::RequestContext,
-    silent_leaders::prompt_producer,
+    silent_leaders::add_hint_for_producer,
     translate::{
         error_code,
         leader_hint::{current_leader, node_endpoints},
@@ -64,8 +64,10 @@ impl Produce {
                     rejected(index, ErrorCode::UnknownServerError.into())
                 }
             };
-            // With a log start offset, Java's producer reacts to this error by aborting a transaction,
-            // but by resending an idempotent batch in a new epoch, which may store it twice (ADR 53).
+            // Given a log start offset, Java's producer handles UNKNOWN_PRODUCER_ID in one of two
+            // ways. A transactional producer aborts, which is safe. An idempotent producer resends
+            // in a new epoch, which may store the batch twice. So only the former gets one (ADR
+            // 53).
             if row.error_code == ErrorCode::UnknownProducerId.code()
                 && self.request.transactional_id.is_some()
             {
@@ -83,8 +85,8 @@ impl Produce {
             let endpoints = node_endpoints(&image, &cx.peer.listener, leaders);
             response.node_endpoints = endpoints.into_iter().map(node_endpoint).collect();
         }
-        if let Some(id) = self.prompt_id {
-            prompt_producer(cx, &image, id, &mut response);
+        if let Some(id) = self.hint_partition {
+            add_hint_for_producer(cx, &image, id, &mut response);
         }
         response.throttle_time_ms = cx.apply_throttle();
         if self.request.acks != 0 {
