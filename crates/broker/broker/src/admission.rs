@@ -87,7 +87,9 @@ impl Admission<'_> {
         elsewhere.then(|| NotServed::not_hosted(&image, id).into())
     }
 
-    /// Returns an error if the batch should not wait for its shard, which is blocked.
+    /// Returns an error if the batch's shard is blocked and the batch should fail instead of
+    /// waiting: another broker leads the partition, or waiting would delay requests for other
+    /// disks.
     fn check_shard(&self, entry: &ProduceEntry) -> Option<ProduceError> {
         if !self.bypass.router.is_blocked(entry.id) {
             return None;

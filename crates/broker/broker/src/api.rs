@@ -15,7 +15,7 @@ use ottla_types::{
 
 use crate::append_condition::AppendCondition;
 
-/// The phase of a broker's life, from startup to shutdown.
+/// The phase of a broker's lifecycle, from startup to shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
     /// The broker is opening its log directory and connecting to the controllers.
@@ -37,7 +37,7 @@ pub enum Acks {
     None,
     /// Respond once the leader has appended the batch (acks=1).
     Leader,
-    /// Respond once every in-sync replica stores the batch (acks=all, `acked-means-replicated`).
+    /// Respond once every in-sync replica stores the batch (acks=all).
     All,
 }
 
@@ -95,7 +95,8 @@ pub struct Produced {
 /// A partition's leader and leader epoch, if this broker knows them.
 pub type LeaderHint = Option<(BrokerId, LeaderEpoch)>;
 
-/// Why this broker does not serve a request for a partition. The client should refresh its metadata.
+/// Why this broker does not serve a request for a partition. The client should refresh its
+/// metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotServed {
     /// This broker is not the leader, or could not confirm that it still is.
@@ -176,7 +177,7 @@ pub enum ProduceError {
     /// verified, or the batch is not transactional but its producer has an open transaction.
     #[error("transaction state does not allow this batch")]
     InvalidTxnState,
-    /// Nothing was written.
+    /// Nothing was written: the topic is a mirror that has not been promoted.
     #[error("the topic is read-only until its mirror is promoted")]
     ReadOnly,
     /// Nothing was written: the disk is full.
@@ -233,7 +234,7 @@ pub enum Reader {
     LocalReplica,
 }
 
-/// Where a consumer is, and how it reaches the brokers.
+/// A consumer's rack and listener, for choosing a nearby follower (KIP-392).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientRack {
     /// The consumer's `client.rack`.
@@ -270,7 +271,8 @@ pub struct FetchRequest {
     pub deadline: Instant,
     pub isolation: Isolation,
     pub reader: Reader,
-    /// In whose turn the disk is read; `None` for the broker's own reads.
+    /// The tenant whose fair share of the disks this fetch uses, or `None` for the broker's own
+    /// reads.
     pub tenant: Option<ottla_budget::Tenant>,
 }
 
@@ -356,29 +358,36 @@ pub enum FetchError {
 /// A step in filling the log of a partition that is being restored or mirrored.
 #[derive(Clone, Debug)]
 pub enum Download {
-    /// Empties the log. Compaction may have left gaps below `touched`.
+    /// Empties the log, so that it starts at `start`. Compaction may have left offset gaps below
+    /// `touched` in the records that follow.
     Begin {
         start: Offset,
         touched: Offset,
-        /// Where the download will end.
+        /// The offset at which the download will end.
         end: Offset,
-        /// A log with a later leader epoch stays, with the error [`CopyError::AlreadyRestored`]. So does
-        /// one that has reached `end` and has deleted records, which may leave it without any epoch.
+        /// The last leader epoch of the restored records. A log with a later epoch has been in
+        /// service since its restore, and is kept: the step fails with
+        /// [`CopyError::AlreadyRestored`]. The same applies to a log that has reached `end` and has
+        /// deleted records, since it may have no epoch left.
         last_epoch: Option<LeaderEpoch>,
     },
+    /// Appends whole batches from the restore point.
     Append(Bytes),
+    /// Starts a flush. Repeat this step until the returned flushed offset has reached the end.
     Flush,
-    /// Only for the leader of a mirrored partition. It returns the log end offset.
+    /// Appends batches that a mirror has fetched, on the partition's leader. This step returns the
+    /// log end offset.
     Pulled(Box<Pulled>),
-    /// The markers that a log lacks which continues at this end of the bucket. Only a leader whose log
-    /// ends there, and that serves no client yet, appends them. It returns the log end offset.
+    /// Appends markers for the transactions that are still open at `end`, the end of the
+    /// partition's records in the bucket. Only a leader whose log ends at `end` and that does not
+    /// serve clients yet appends them. This step returns the log end offset.
     LostMarkers {
         end: Offset,
         batches: Vec<bytes::BytesMut>,
     },
 }
 
-/// Why copied batches were not appended. After any of them, a download must begin again.
+/// Why copied batches were not appended. After any of these errors, a download must start again.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
     #[error("the replica is not open yet")]
@@ -395,7 +404,8 @@ pub enum CopyError {
     NotReset,
     #[error("the log has been in service since its restore")]
     AlreadyRestored,
-    /// Compaction of the source has removed tombstones or markers that this log still needs (ADR 13).
+    /// Compaction of the source has removed tombstones or markers that this log still needs (ADR
+    /// 13).
     #[error("the log has missed expired tombstones or markers")]
     MissedTombstones,
     /// The log start offset could not be saved.
@@ -409,8 +419,9 @@ pub enum CopyError {
 /// Whole batches that a mirror has fetched from its source.
 #[derive(Clone, Debug)]
 pub struct Pulled {
-    /// The local leader epoch and log end offset at the time of the fetch.
+    /// The local leader epoch at the time of the fetch.
     pub leader_epoch: LeaderEpoch,
+    /// The local log end offset at the time of the fetch.
     pub from: Offset,
     pub batches: Bytes,
     pub batch_count: usize,
@@ -519,14 +530,14 @@ pub struct LogDirInfo {
     pub path: std::path::PathBuf,
     /// Whether the log directory is offline after an I/O error.
     pub failed: bool,
-    /// Whether `cordoned.log.dirs` keeps new replicas and moves off it.
+    /// Whether `cordoned.log.dirs` excludes the directory from new replicas and moves (KIP-1066).
     pub cordoned: bool,
-    /// Whether it is too full for producers.
+    /// Whether the disk is too full to accept produce requests.
     pub full: bool,
-    /// Whether a call to it hangs.
+    /// Whether a system call on the disk is hanging.
     pub stalled: bool,
-    /// Whether it is demoted, apart from the broker's other disks (guarantee
-    /// `disk-failure-isolation`).
+    /// Whether the controller has demoted this disk alone, as opposed to the whole broker
+    /// (guarantee `disk-failure-isolation`).
     pub demoted: bool,
     /// The number of strays of all kinds.
     pub strays: usize,
@@ -537,7 +548,7 @@ pub struct LogDirInfo {
 }
 
 impl LogDirInfo {
-    /// Returns whether it is full, stalled or demoted.
+    /// Returns whether the log directory is full, stalled or demoted.
     pub fn is_degraded(&self) -> bool {
         self.full || self.stalled || self.demoted
     }

@@ -8,15 +8,17 @@ use ottla_records::BatchHeader;
 use ottla_storage::{Log, SequenceVerdict};
 use ottla_types::{LeaderEpoch, Offset};
 
-/// What the writer of a batch knew when it decided to write. The leader checks that it still holds.
+/// A precondition for appending a batch. The writer states the assumption under which it decided to
+/// write, and the partition leader checks that it still holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AppendCondition {
-    /// Nothing. A transactional batch must continue an open transaction.
-    /// A marker is an operator's abort.
+    /// No precondition. A transactional batch must then continue an open transaction, and a marker
+    /// is an abort requested by an operator.
     #[default]
     None,
-    /// Transaction version 1: the partition was in the transaction after the guard was taken. The
-    /// batch may open a transaction unless its producer has received a marker since.
+    /// Transaction version 1: after the guard was taken, the coordinator confirmed that the
+    /// partition is part of the transaction. The batch may open a transaction unless a marker for
+    /// its producer has been appended since the guard was taken.
     Verified(VerificationGuard),
     /// Transaction version 2: the coordinator added the partition. The batch may open a
     /// transaction, because the marker that ends it will fence this producer epoch.
@@ -54,8 +56,9 @@ pub(crate) enum Unmet {
 }
 
 impl AppendCondition {
-    /// Evaluates the condition for a batch that is next in `log`. If it `continues` a batch of its
-    /// producer that was accepted but is not yet in the log, it is in the same transaction.
+    /// Evaluates the condition for the next batch of `log`. `continues` is set if the batch
+    /// directly follows one of the same producer that is accepted but not written yet, and so
+    /// belongs to the same transaction.
     pub(crate) fn check(
         self,
         header: &BatchHeader,
@@ -90,7 +93,8 @@ impl AppendCondition {
             SequenceVerdict::New
             | SequenceVerdict::OutOfOrder { .. }
             | SequenceVerdict::Forgotten => Err(Unmet::Transaction),
-            // These append nothing. A duplicate gets its first result even after its transaction.
+            // With these verdicts nothing is appended, so the transaction need not be open. A
+            // duplicate gets its original result even after its transaction has ended.
             SequenceVerdict::Duplicate { .. }
             | SequenceVerdict::FencedEpoch { .. }
             | SequenceVerdict::TransactionOpen => Ok(()),

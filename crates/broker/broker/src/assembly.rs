@@ -1,7 +1,7 @@
 //! Builds a broker's components, shards and background tasks without running any of them.
 //!
-//! Production (`lifecycle.rs`) runs them on threads and tokio. The simulator (`driven.rs`) steps the
-//! same shards and polls the same futures. To add a background loop to both, list it in
+//! Production (`production.rs`) runs them on threads and tokio. The simulator (`driven.rs`) steps
+//! the same shards and polls the same futures. To add a background loop to both, list it in
 //! [`Parts::background_tasks`].
 
 mod log_dirs;
@@ -64,7 +64,7 @@ pub enum StartError {
 /// The clock and executors of a broker: the only inputs that differ in the simulator.
 pub(crate) struct Platform {
     pub(crate) clock: Clock,
-    /// For each log directory.
+    /// The thread pools of each log directory.
     pub(crate) disk_pools: Vec<DiskPools>,
     pub(crate) io_pool: Arc<WorkerPool>,
     pub(crate) cache_pool: Arc<WorkerPool>,
@@ -96,7 +96,8 @@ impl Parts {
         let tasks = TaskGroup::new(&config.supervisor, CancellationToken::new());
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
         let router = Arc::new(Router::new(config.shard_count(), log_dirs.len(), &mailbox));
-        // Each shard of a disk can have its syncs and a probe in flight.
+        // Size the tracking of flushes in flight: one slot per flush thread, and for each shard its
+        // overlapping journal syncs plus one probe.
         let flush_threads = config.server.threads.flush_threads
             + (crate::shard::SYNCS_MAX + 1) * config.shard_count();
         let disks = log_dirs.into_iter().zip(platform.disk_pools).enumerate();
@@ -252,7 +253,7 @@ impl Parts {
         });
         let startup = Arc::clone(self).start_up(recovery);
         let mut tasks = vec![Task::vital_until_done("startup", startup)];
-        // Most tasks of a disk end when it fails.
+        // Most of a disk's tasks return when the disk fails, so their end is not an error.
         for disk in self.disks.iter() {
             let disk = || Arc::clone(disk);
             let clock = self.shared.clock.clone();

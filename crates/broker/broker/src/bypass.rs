@@ -1,12 +1,13 @@
-//! Answers requests from the metadata alone while their shard is blocked (guarantee
-//! `majority-stays-writable`).
+//! Fails requests based on the metadata alone while their shard is blocked, for example by a
+//! hanging disk (guarantee `majority-stays-writable`).
 //!
 //! A blocked shard applies no metadata, so its views and its pending requests still assume the old
-//! leaders. Their clients would wait for their timeouts, and hold up their connections meanwhile.
+//! leaders. Without this module, clients would wait until they time out, and block their
+//! connections meanwhile.
 //!
 //! # Invariants
-//! * While no shard is blocked, a check costs one load.
-//! * Nothing here makes a request succeed.
+//! * While no shard is blocked, a check costs one atomic load.
+//! * This module only fails requests. It never makes one succeed.
 
 use std::{
     sync::{Arc, Weak},
@@ -24,10 +25,10 @@ use crate::{
     view::View,
 };
 
-/// How often a waiting request checks whether it waits in vain.
+/// How often a waiting request checks whether its shard is blocked and its partition has moved.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What a request needs to find out that it should not wait for its shard.
+/// Lets a request find out, without its shard, that it should stop waiting for that shard.
 pub(crate) struct Bypass {
     pub(crate) broker_id: BrokerId,
     pub(crate) clock: Clock,
@@ -44,7 +45,8 @@ impl Bypass {
         (leader != Some(self.broker_id)).then(|| NotServed::not_hosted(&image, id))
     }
 
-    /// Like [`Bypass::moved`], but only if the partition's shard is blocked and so cannot say it.
+    /// Like [`Bypass::moved`], but returns the error only if the partition's shard is blocked. A
+    /// running shard reports a leader change itself.
     #[inline]
     pub(crate) fn check(&self, id: PartitionId) -> Result<(), NotServed> {
         if self.router.is_blocked(id) {
@@ -53,8 +55,9 @@ impl Bypass {
         Ok(())
     }
 
-    /// Like [`Bypass::check`], but a follower keeps its consumers while it is in the ISR. Until then the
-    /// leader may redirect them straight back, and librdkafka 2.16 can get stuck at the follower.
+    /// Like [`Bypass::check`], but a blocked follower keeps its consumers while it is in the ISR.
+    /// The leader could redirect them straight back to this follower, where librdkafka 2.16 can get
+    /// stuck.
     #[inline]
     pub(crate) fn check_consumer(&self, id: PartitionId, view: &View) -> Result<(), NotServed> {
         self.check(id).or_else(|error| {
@@ -66,9 +69,9 @@ impl Bypass {
         })
     }
 
-    /// Returns whether the partition waits for one of several disks that has stalled. Its requests
-    /// would then hold up those for the other disks on the same connection (guarantee
-    /// `disk-failure-isolation`).
+    /// Returns whether the partition's shard is blocked on a stalled disk of a broker with several
+    /// disks. A request that waits for it would delay the requests for other disks on the same
+    /// connection (guarantee `disk-failure-isolation`).
     pub(crate) fn holds_up_other_disks(&self, id: PartitionId) -> bool {
         let Member::Disk(disk) = self.router.of(id).owner(id) else {
             return false;

@@ -4,8 +4,8 @@
 //! time, so the limits on memory and I/O hold for the whole broker. The shard drives the pass of
 //! an admitted partition (`shard/cleaning.rs`) and calls [`Cleaner::release`] at the end.
 //!
-//! A pass that hangs on one of several disks gives up its place, and its thread is replaced
-//! (guarantee `disk-failure-isolation`).
+//! If a pass hangs on a stalled disk of a broker with several disks, it no longer counts against
+//! that limit, and an extra thread is started (guarantee `disk-failure-isolation`).
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -38,7 +38,7 @@ struct State {
     waiting: VecDeque<PartitionId>,
     /// Partitions that are queued for compaction or being compacted.
     submitted: BTreeSet<PartitionId>,
-    /// Those of them that are being compacted.
+    /// The partitions that are being compacted.
     running: Vec<PartitionId>,
     stalled_disks: BTreeSet<usize>,
     gauges_by_shard: BTreeMap<usize, CleanerGauges>,
@@ -103,7 +103,7 @@ impl Cleaner {
         });
     }
 
-    /// Returns whether a partition waits for its turn.
+    /// Returns whether any partition is queued for compaction.
     pub(crate) fn has_backlog(&self) -> bool {
         !self.state.lock().waiting.is_empty()
     }
@@ -154,7 +154,7 @@ mod tests {
     use crate::mailbox::Mailbox;
 
     #[test]
-    fn a_stalled_disk_holds_up_only_its_own_passes() {
+    fn a_stalled_disk_delays_only_the_compaction_of_its_own_partitions() {
         let router = Arc::new(Router::new(1, 2, &|| Mailbox::new(1 << 20, 100)));
         let [hung, behind, other] = [(0, 0), (1, 0), (2, 1)].map(|(partition, disk)| {
             let id = PartitionId {

@@ -63,9 +63,8 @@ impl Clock {
         Duration::from_millis(deadline.ms_since(self.now()))
     }
 
-    /// Returns the wall clock time. It may jump, so no timeout may depend on it (guarantee
-    /// `no-early-expiry`). Stored timestamps and deletions use [`crate::BrokerHandle::time`]
-    /// instead (guarantee `no-early-expiry`).
+    /// Returns the wall clock time. It may jump, so no timeout may depend on it. Stored timestamps
+    /// and deletions use [`crate::BrokerHandle::time`] instead (guarantee `no-early-expiry`).
     #[allow(clippy::disallowed_methods, reason = "this is the broker's clock")]
     pub fn wall(&self) -> WallClockMs {
         if let Clock::Driven(clock) = self {

@@ -1,4 +1,5 @@
-//! Reports a wall clock that jumps or that the cluster contradicts (guarantee `no-early-expiry`).
+//! Logs and counts jumps of the wall clock, and its disagreement with the other nodes' clocks
+//! (guarantee `no-early-expiry`).
 
 use tracing::{info, warn};
 
@@ -8,7 +9,8 @@ use crate::handle::{BrokerHandle, Shared};
 
 /// The smallest jump of the wall clock that is counted: 10 minutes.
 const JUMP_MS: u64 = 600_000;
-/// How long a problem must last to be logged, so that a starting cluster is not reported.
+/// How long the wall clock must disagree with the cluster before a warning is logged. The delay
+/// avoids warnings while a cluster starts.
 const REPORT_AFTER_MS: u64 = 5_000;
 
 impl BrokerHandle {
@@ -27,7 +29,8 @@ pub(crate) struct ClockMonitor {
 }
 
 impl ClockMonitor {
-    /// Logs each change once. Call it periodically.
+    /// Checks the wall clock, and logs each jump and each start or end of a disagreement. Call it
+    /// periodically.
     pub(crate) fn check(&mut self, shared: &Shared) {
         let now = shared.clock.now();
         let wall = shared.clock.wall();

@@ -1,8 +1,10 @@
-//! The one source of a config's enforced and described value, where other nodes have a say
-//! (guarantee `described-config-is-enforced`).
+//! Resolves the configs whose effective value also depends on other nodes. The broker enforces and
+//! describes the values from here, so that the two agree (guarantee
+//! `described-config-is-enforced`).
 //!
-//! Followers delete what their leader deletes, any replica may lead, and the controllers hold the
-//! elections. So for the keys that affect durability or deletion, one broker's file cannot decide.
+//! Followers delete what their leader deletes, any replica may become leader, and the controllers
+//! run the elections. So one broker's static config cannot decide the keys that affect durability
+//! or deletion.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +30,7 @@ pub struct ClusterConfigs<'a> {
     cluster_default: Option<&'a Configs>,
 }
 
-/// A default that the cluster imposes, whatever this broker's own configs say.
+/// A default value that other nodes impose on this broker, overriding its own config.
 struct Imposed {
     topic_key: &'static str,
     broker_key: &'static str,
@@ -36,7 +38,7 @@ struct Imposed {
     source: ConfigSource,
 }
 
-/// A config of this broker that is not in effect.
+/// A config of this broker that other nodes override, with the value that is enforced instead.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Conflict {
     pub(crate) key: &'static str,
@@ -53,7 +55,7 @@ impl<'a> ClusterConfigs<'a> {
         }
     }
 
-    /// Returns what the broker enforces for a topic with these configs of its own.
+    /// Returns the effective config of a topic whose topic-level configs are `overrides`.
     pub fn topic(&self, overrides: Option<&Configs>) -> TopicConfig {
         let imposed = self
             .safer_defaults()
@@ -68,7 +70,7 @@ impl<'a> ClusterConfigs<'a> {
         )
     }
 
-    /// Returns the DescribeConfigs entries of such a topic.
+    /// Returns the DescribeConfigs entries of a topic whose topic-level configs are `overrides`.
     pub fn describe_topic(
         &self,
         overrides: Option<&Configs>,
@@ -109,7 +111,8 @@ impl<'a> ClusterConfigs<'a> {
         entries
     }
 
-    /// Returns what a topic inherits for either name of a [`SafetyKey`], and `None` for any other key.
+    /// Returns the default that topics inherit for a [`SafetyKey`], given its topic-level or
+    /// broker-level name. Returns `None` for any other key.
     pub fn safety_default(&self, name: &str) -> Option<String> {
         let key =
             SafetyKey::all().find(|key| [key.topic_name(), key.broker_name()].contains(&name))?;
@@ -120,8 +123,8 @@ impl<'a> ClusterConfigs<'a> {
         )
     }
 
-    /// Returns the value that would apply instead, if the broker key `name` were set to `value` for
-    /// `broker` alone.
+    /// Checks a proposed dynamic config `name=value` for `broker`. Returns another broker's safer
+    /// value if that would override it.
     pub fn overruling(&self, broker: BrokerId, name: &str, value: &str) -> Option<String> {
         let key = SafetyKey::all().find(|key| key.broker_name() == name)?;
         let dynamic = Configs::from([(name.to_owned(), value.to_owned())]);
@@ -129,8 +132,8 @@ impl<'a> ClusterConfigs<'a> {
         Some(self.imposed_on(broker, key, own)?.value)
     }
 
-    /// Returns a broker whose own dynamic value would apply everywhere, if the broker key `name` were
-    /// set to `value` for all brokers.
+    /// Checks a proposed cluster-wide default `name=value`. Returns a broker whose own dynamic
+    /// value is safer, and so would override the default on all brokers.
     pub fn broker_overruling_default(&self, name: &str, value: &str) -> Option<BrokerId> {
         let key = SafetyKey::all().find(|key| key.broker_name() == name)?;
         let default = Configs::from([(name.to_owned(), value.to_owned())]);
@@ -185,7 +188,8 @@ impl<'a> ClusterConfigs<'a> {
         self.imposed_on(self.server.node_id, key, own)
     }
 
-    /// Returns what the other brokers impose on `broker`, if its own default is `value`.
+    /// Returns the safest of the other brokers' defaults for `key`, if it is safer than `value`,
+    /// which is the default of `broker`.
     fn imposed_on(&self, broker: BrokerId, key: SafetyKey, mut value: String) -> Option<Imposed> {
         let mut source = None;
         for (id, file) in self.image.broker_files().filter(|(id, _)| *id != broker) {
@@ -242,7 +246,8 @@ impl<'a> ClusterConfigs<'a> {
 }
 
 impl Imposed {
-    /// Gives the entry of this name the imposed value, unless it is a topic's own.
+    /// Sets the DescribeConfigs entry `name` to the imposed value, unless the topic sets that
+    /// config itself.
     fn show_in(&self, entries: &mut [ConfigEntry], name: &str) {
         let Some(entry) = entries.iter_mut().find(|entry| entry.name == name) else {
             return;
@@ -268,7 +273,8 @@ fn is_same(a: &str, b: &str) -> bool {
     a.trim().eq_ignore_ascii_case(b.trim())
 }
 
-/// Returns the static configs that a broker declares to the other nodes, by broker key.
+/// Returns the static configs that a broker publishes in the metadata for the other nodes, by
+/// broker-level key.
 pub(crate) fn declared_configs(server: &ServerConfig) -> Configs {
     let own = |key: SafetyKey| {
         (
@@ -278,7 +284,8 @@ pub(crate) fn declared_configs(server: &ServerConfig) -> Configs {
     };
     let mut configs = Configs::from_iter(SafetyKey::all().map(own));
     if server.roles.controller {
-        // Otherwise the value would depend on which controller is active.
+        // A combined node also publishes its default for unclean elections. Otherwise the effective
+        // value would depend on which controller is active.
         configs.insert(UNCLEAN_ELECTION.to_owned(), "false".to_owned());
     }
     for key in [MIN_ISR, UNCLEAN_ELECTION, TOPIC_DELETION] {

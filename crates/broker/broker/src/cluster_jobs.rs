@@ -8,7 +8,8 @@ use ottla_types::BrokerId;
 
 use crate::{api::BrokerState, handle::BrokerHandle};
 
-/// Returns the broker in service with the lowest id, but a demoted one only if all are. To decide whether this broker should act, use
+/// Returns the broker that runs the cluster-wide jobs: the one in service with the lowest id,
+/// preferring brokers that are not demoted. To decide whether this broker should act, use
 /// [`BrokerHandle::runs_cluster_jobs`].
 pub fn cluster_job_broker(image: &Image) -> Option<BrokerId> {
     let in_service = image.live_brokers().filter(|broker| broker.in_service());
@@ -17,8 +18,8 @@ pub fn cluster_job_broker(image: &Image) -> Option<BrokerId> {
 }
 
 impl BrokerHandle {
-    /// Returns whether this broker does the cluster-wide jobs. One with stale metadata does not,
-    /// because it may have been fenced and replaced without knowing.
+    /// Returns whether this broker runs the cluster-wide jobs. A broker with stale metadata does
+    /// not, because it may have been fenced and replaced without knowing.
     pub fn runs_cluster_jobs(&self, image: &Image) -> bool {
         let own = Candidate {
             broker_id: self.broker_id(),
@@ -29,7 +30,7 @@ impl BrokerHandle {
     }
 }
 
-/// What a broker knows about itself.
+/// This broker's own state, as far as it decides whether the broker runs the cluster-wide jobs.
 struct Candidate {
     broker_id: BrokerId,
     state: BrokerState,
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_first_broker_in_service_acts_and_only_on_current_metadata() {
+    fn only_the_lowest_broker_in_service_runs_cluster_jobs_and_only_with_current_metadata() {
         let mut image = Image::default();
         for id in 0..4 {
             image.apply(&Record::Broker(BrokerRecord {

@@ -18,7 +18,7 @@ use crate::api::{Acks, ProduceError, Produced};
 
 pub(crate) type ProduceResult = Result<Produced, ProduceError>;
 
-/// A batch without a result.
+/// A produced batch that has no result yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingBatch {
     pub(crate) id: PartitionId,
@@ -90,8 +90,8 @@ impl Completion {
         }
     }
 
-    /// Completes the pending batches for which `error` returns one. Only the request's task may call
-    /// this, because it is not woken.
+    /// Fails each pending batch for which `error` returns an error. This wakes no task, so only the
+    /// request's own task may call it.
     pub(crate) fn fail_pending(&self, error: impl Fn(PendingBatch) -> Option<ProduceError>) {
         let Slots {
             results, missing, ..
@@ -106,7 +106,7 @@ impl Completion {
         }
     }
 
-    /// Is ready once every batch has a result.
+    /// Returns `Ready` once every batch has a result.
     pub(crate) fn poll_done(&self, context: &Context<'_>) -> Poll<()> {
         let mut slots = self.slots.lock();
         if slots.missing == 0 {
@@ -116,7 +116,7 @@ impl Completion {
         Poll::Pending
     }
 
-    /// Takes the results. Batches without one have timed out.
+    /// Takes the results. A batch without a result gets [`ProduceError::TimedOut`].
     pub(crate) fn take(&self) -> Vec<ProduceResult> {
         let results = std::mem::take(&mut self.slots.lock().results);
         let result = |slot| match slot {
@@ -145,8 +145,9 @@ impl Completion {
 /// What happens if the writer of a stored batch gets an error and sends the batch again.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Resend {
-    /// Its sequence number or its append condition protects the log.
+    /// The retry is not stored twice, because of the batch's sequence number or append condition.
     Harmless,
+    /// The retry is stored again, as for a producer without idempotence.
     Duplicates,
 }
 

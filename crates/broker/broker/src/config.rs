@@ -1,4 +1,4 @@
-//! The configuration of a broker: the node's, and what is known only once the node has started.
+//! The configuration of a broker: the node's config, plus values that are known only at startup.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
@@ -26,8 +26,8 @@ pub struct LogDirConfig {
     pub files: Arc<dyn Files>,
 }
 
-/// Everything that a broker is started with: the server's configuration, the services that it shares
-/// with the rest of the process, and limits that have no config key.
+/// Everything that a broker is started with: the server's configuration, the services that it
+/// shares with the rest of the process, and limits that have no config key.
 #[derive(Clone)]
 pub struct BrokerConfig {
     pub server: ServerConfig,
@@ -36,7 +36,8 @@ pub struct BrokerConfig {
     pub log_dirs: Vec<LogDirConfig>,
     /// Configured directories that cannot be used, and were taken out of `log_dirs`.
     pub unusable_dirs: Vec<PathBuf>,
-    /// The most segments of a log that changes disks. Its shard waits while they are opened again.
+    /// A log with more segments than this is not moved to another disk, because its shard is
+    /// blocked while the switch reopens them.
     pub moved_segments_max: usize,
     /// Node id and `host:port` of every configured controller; bootstrap servers have no id.
     pub controllers: Vec<(Option<BrokerId>, String)>,
@@ -44,7 +45,7 @@ pub struct BrokerConfig {
     pub connectors: ottla_controller_client::Connectors,
     pub events: ottla_events::Events,
     pub supervisor: ottla_tasks::Supervisor,
-    /// The bucket of `server.remote`.
+    /// The client for the bucket that `server.remote` configures.
     pub bucket: Option<ottla_bucket::Bucket>,
     /// Advertised addresses of the Kafka listeners.
     pub endpoints: Vec<Endpoint>,
@@ -63,7 +64,8 @@ pub struct BrokerConfig {
     pub admission_entries_max: usize,
     /// Flow-control window of the stream on which a lagging follower catches up.
     pub catch_up_window_bytes: usize,
-    /// The bytes that a log may always have in flight towards a disk, however slow that is.
+    /// The minimum flush window: the bytes that a log may have waiting for fsync, however slow its
+    /// disk is.
     pub flush_window_bytes_min: usize,
     pub scrub_buffer_bytes: usize,
     /// For tests, which need smaller segments than the configs allow.
@@ -75,8 +77,8 @@ pub struct BrokerConfig {
 impl BrokerConfig {
     /// Creates a configuration without any addresses.
     pub fn new(server: ServerConfig) -> BrokerConfig {
-        // The gateway stops reading sockets at `queued.max.request.bytes`. One shard must be able to
-        // queue that much, or it would reject the produce requests of all tenants before
+        // The gateway stops reading sockets at `queued.max.request.bytes`. One shard must be able
+        // to queue that much, or it would reject the produce requests of all tenants before
         // back-pressure reaches the one that fills it.
         let queued_bytes = server.network.queued_max_request_bytes;
         let admission_bytes_max = queued_bytes.unwrap_or(ADMISSION_BYTES_WITHOUT_BUDGET);

@@ -81,8 +81,8 @@ impl BrokerHandle {
         }
     }
 
-    /// Finds out whether this broker still leads the partition with the `produced` batch in its log.
-    /// The epoch may have changed since, as it does when a replica is removed.
+    /// Finds out whether this broker still leads the partition with the `produced` batch in its
+    /// log. The epoch may have changed since, as it does when a replica is removed.
     pub async fn check_leadership(
         &self,
         id: PartitionId,

@@ -1,4 +1,4 @@
-//! Connects the controller link to the shards and the log directory.
+//! Connects the controller client to the shards and the log directories.
 
 use std::sync::{Arc, Weak, atomic::Ordering};
 
@@ -19,7 +19,7 @@ use crate::{
     settings::Settings,
 };
 
-/// Creates the broker's controller link without starting it.
+/// Creates the broker's controller client without starting it.
 pub(crate) fn new_controller_client(
     config: &BrokerConfig,
     settings: &Arc<ArcSwap<Settings>>,
@@ -48,8 +48,8 @@ pub(crate) fn new_controller_client(
     ControllerClient::new(controller_client_config, host)
 }
 
-/// The link's view of the broker. Disk references are weak, so that a link that outlives the broker
-/// does not keep the log directory locked.
+/// The broker's callbacks for the controller client. Disk references are weak, so that a client
+/// that outlives the broker does not keep the log directories locked.
 struct ControllerHost {
     broker_id: BrokerId,
     settings: Arc<ArcSwap<Settings>>,
@@ -60,7 +60,8 @@ struct ControllerHost {
 }
 
 impl ControllerHost {
-    /// Records a newly finalized level in the log directories. After a failure, the next image retries.
+    /// Records a newly finalized feature level in the log directories. After a failure, the next
+    /// image retries.
     fn raise_level(&self, level: Level) {
         let Some(disks) = self.disks.upgrade() else {
             return;

@@ -1,4 +1,5 @@
-//! What keeps this broker from doing its work, and whom it reaches, for health checks and metrics.
+//! Reports failing replicas, degradations and the reachability of other brokers, for health checks
+//! and metrics.
 //!
 //! # Invariant
 //! Nothing here waits for a disk or a shard.
@@ -11,8 +12,8 @@ use ottla_types::{BrokerId, PartitionId};
 use crate::{handle::BrokerHandle, replica_errors::ReplicaError};
 
 impl BrokerHandle {
-    /// Returns up to `count_max` replicas that cannot open, write, replicate or serve their log, each
-    /// with the reason as a clause that follows "broker 1".
+    /// Returns up to `count_max` replicas that cannot open, write, replicate or serve their log.
+    /// Each reason completes a sentence that starts with "broker 1", such as "cannot open the log".
     pub fn failing_replicas(&self, count_max: usize) -> Vec<(PartitionId, String)> {
         let mut errors = self.shared.replica_errors.all();
         let image = self.image();
@@ -65,7 +66,8 @@ impl BrokerHandle {
             .degradations(own.map_or(&[], |own| &own.demotions), session_ms)
     }
 
-    /// Returns the resources that this broker's own load makes slow. A demotion overrules that.
+    /// Returns the resources that are slow because of this broker's own load. Returns none while
+    /// the broker is degraded.
     pub fn saturations(&self) -> Vec<Saturation> {
         let session_ms = self.shared.config.server.cluster.broker_session_timeout_ms;
         let settings = self
@@ -75,12 +77,14 @@ impl BrokerHandle {
         settings.map_or_else(Vec::new, |settings| self.probes().saturations(settings))
     }
 
-    /// Returns the index of the last image in which this broker or one of its disks was demoted, or zero.
+    /// Returns the index of the last image in which this broker or one of its disks was demoted, or
+    /// zero.
     pub fn demoted_at(&self) -> u64 {
         self.shared.gauges.demoted_at.load(Ordering::SeqCst)
     }
 
-    /// Returns a reading for each broker that this one should be pinging, even before the first ping.
+    /// Returns the ping latency to each other broker in service, with an empty reading before the
+    /// first ping. Returns nothing while this broker is not in service.
     pub fn links(&self) -> BTreeMap<BrokerId, Reading> {
         let image = self.image();
         let own = self.broker_id();

@@ -17,8 +17,8 @@ impl BrokerHandle {
     ///
     /// # Errors
     /// This broker is not the leader, the topic is a mirror, `before` is above the high watermark,
-    /// storage failed, or the deadline passed. Some replicas may have deleted the records despite an
-    /// error.
+    /// storage failed, or the deadline passed. Some replicas may have deleted the records despite
+    /// an error.
     pub async fn delete_records(
         &self,
         id: PartitionId,

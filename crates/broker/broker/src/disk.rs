@@ -45,24 +45,25 @@ pub(crate) struct Disk {
     pub(crate) number: usize,
     pub(crate) log_dir: Arc<LogDir>,
     pub(crate) opened: OpenedDir,
-    /// The reader of every unwritten log.
+    /// An empty log reader, shared by all logs on this disk that never had a record.
     pub(crate) empty_reader: LogReader,
     /// Thread pool for fsync, and for closing logs.
     pub(crate) flush_pool: Arc<WorkerPool>,
     pub(crate) large_flushes: Arc<LargeFlushes>,
     /// Thread pool for creating, restoring and removing the directories of logs.
     pub(crate) directory_pool: Arc<WorkerPool>,
-    /// Thread pool for the syncs and the maintenance of the journal, so that they wait behind no other work.
+    /// Thread pool for the syncs and the maintenance of the journal, so that they wait behind no
+    /// other work.
     pub(crate) journal_pool: Arc<WorkerPool>,
     /// One thread for the flushes that no acknowledgement waits for.
     pub(crate) deferred_pool: Arc<WorkerPool>,
     pub(crate) budget: Arc<Budget>,
-    /// Thread pool for fetches and replication reads that miss the page cache. A single disk uses the
-    /// broker's I/O pool.
+    /// Thread pool for fetches and replication reads that miss the page cache. A single disk uses
+    /// the broker's I/O pool.
     pub(crate) read_pool: Arc<WorkerPool>,
-    /// The bytes that those reads have returned.
+    /// The bytes returned by the reads on `read_pool`.
     pub(crate) read_bytes: Arc<Counter>,
-    /// The bytes of appends that flushes and commits have taken in flush mode `ack`.
+    /// The appended bytes that flushes and journal syncs have covered, for topics with fsync.
     pub(crate) flushed_bytes: Counter,
     /// Thread pool for deletions and checkpoints.
     pub(crate) io_pool: Arc<WorkerPool>,
@@ -71,7 +72,8 @@ pub(crate) struct Disk {
     pub(crate) space: Space,
     pub(crate) reserves: Reserves,
     pub(crate) moved_high_watermarks: MovedHighWatermarks,
-    /// The flushes that acknowledgements wait for, and the probes of this disk's own shards.
+    /// Tracks the operations whose hang means that the disk has stalled: the flushes that
+    /// acknowledgements wait for, and the probes of this disk's shards.
     pub(crate) flushes: Arc<Flushes>,
     /// The durations of [`LogDir::probe`].
     pub(crate) gauge: Mutex<Gauge>,
@@ -84,7 +86,8 @@ pub(crate) struct Disk {
     pub(crate) journal_work: Notify,
     /// Notified when directories were renamed for deletion.
     pub(crate) purge_due: Notify,
-    /// Held while deleted logs are removed, which takes a thread of the I/O pool for long.
+    /// Held while deleted logs are removed, so that this slow work occupies at most one thread of
+    /// the I/O pool.
     pub(crate) purging: tokio::sync::Mutex<()>,
     /// Notified when the log directory fails (guarantee `disk-failure-isolation`).
     pub(crate) failed: Notify,
@@ -104,7 +107,8 @@ pub(crate) struct DiskPools {
 }
 
 impl DiskPools {
-    /// Returns pools for a driven broker, whose caller runs the probes along with the flushes.
+    /// Returns the pools for a simulated broker, in which all jobs that sync share the `flush` pool
+    /// and all other jobs share the `io` pool.
     pub(crate) fn driven(flush: Arc<WorkerPool>, io: &Arc<WorkerPool>) -> DiskPools {
         let probe = Arc::clone(&flush);
         let io = Arc::clone(io);
@@ -174,7 +178,8 @@ impl Disk {
         }
     }
 
-    /// Returns the disk's latency. A flush counts only while it hangs: its duration depends on its size.
+    /// Returns the disk's latency. Flushes count only while they are in flight, because the
+    /// duration of a completed flush mostly reflects its size.
     pub(crate) fn reading(&self, now: MonotonicMs) -> Reading {
         let mut reading = self.gauge.lock().read(now);
         let waiting_ms = reading.waiting_ms.max(self.flushes.longest_ms(now));
@@ -188,7 +193,8 @@ impl Disk {
         self.space.is_low.load(Ordering::Relaxed) || self.space.is_demoted()
     }
 
-    /// Returns whether more data should come to this disk, unless it is cordoned.
+    /// Returns whether the disk is healthy enough for new replicas. The caller must also check that
+    /// it is not cordoned.
     pub(crate) fn accepts_logs(&self) -> bool {
         !self.log_dir.failed()
             && !self.space.stalled()
@@ -196,8 +202,9 @@ impl Disk {
             && !self.space.is_blocked(Writer::Producer)
     }
 
-    /// Returns whether a move can add `bytes` and stay clear of the free space at which deleted topics
-    /// are purged early and producers are blocked. True if the disk cannot be measured.
+    /// Returns whether a move can add `bytes` and still leave twice the produce reserve free. That
+    /// margin keeps the move from blocking producers or causing an early purge of deleted topics.
+    /// Returns true if the free space is unknown.
     pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
         let needed = bytes.saturating_add(self.reserves.produce_bytes.saturating_mul(2));
         !self.space.is_blocked(Writer::Producer)
@@ -240,14 +247,15 @@ pub(crate) struct Space {
     /// For each [`Writer`], the value of `appended_bytes` at which it is blocked. The bits are
     /// inverted, so that the default is no limit.
     inverted_limits: [AtomicU64; 3],
-    /// All bytes appended so far, so that fast writers cannot use up the reserve between two checks.
+    /// All bytes appended so far, so that fast writers cannot use up the reserve between two
+    /// checks.
     appended_bytes: AtomicU64,
     stalled: AtomicBool,
     is_demoted: AtomicBool,
     became_full: Notify,
     /// The result of the last check of the file system.
     pub(crate) measured: Mutex<Option<DiskSpace>>,
-    /// Whether that check blocked producers.
+    /// Whether the last check of the file system found too little free space for producers.
     pub(crate) is_low: AtomicBool,
 }
 
@@ -272,8 +280,8 @@ impl Space {
         self.stalled.store(stalled, Ordering::Relaxed);
     }
 
-    /// Returns whether this disk alone is demoted, so that its replicas give up their roles
-    /// (guarantee `disk-failure-isolation`).
+    /// Returns whether the controller has demoted this disk, as opposed to the whole broker. Its
+    /// replicas then give up their leaderships (guarantee `disk-failure-isolation`).
     pub(crate) fn is_demoted(&self) -> bool {
         self.is_demoted.load(Ordering::Relaxed)
     }
@@ -287,8 +295,8 @@ impl Space {
         self.appended_bytes.load(Ordering::Relaxed) >= limit
     }
 
-    /// Returns whether a mirror or a restore may append. They stop early, so that their backlog
-    /// blocks no producer.
+    /// Returns whether a mirror or a restore may append. They stop a quarter of the reserve before
+    /// producers do, so that their bulk copying never blocks a producer.
     pub(crate) fn has_room_for_copy(&self, produce_free_bytes_min: u64) -> bool {
         let limit = !self.inverted_limits[Writer::Producer as usize].load(Ordering::Relaxed);
         let room = limit.saturating_sub(self.appended_bytes.load(Ordering::Relaxed));
@@ -313,7 +321,8 @@ impl Space {
     }
 }
 
-/// Returns the free space that ends a block which began below `bytes`.
+/// Returns the free space needed to unblock writes that were blocked below `bytes`: 25% more, for
+/// hysteresis.
 pub(crate) fn with_slack(bytes: u64) -> u64 {
     bytes.saturating_add(bytes / 4)
 }

@@ -1,4 +1,4 @@
-//! Decides which replica to move so that a broker's disks fill evenly. Pure.
+//! Decides which replica to move so that a broker's disks fill evenly. This module does no I/O.
 //!
 //! # Invariant
 //! A move never leaves its target fuller than its source. Each one therefore reduces the imbalance,
@@ -6,17 +6,20 @@
 
 use ottla_storage::DiskSpace;
 
-/// Above this used share, a disk is nearly full, and a quarter of the usual difference counts.
+/// Above this used fraction a disk is nearly full, and a quarter of the usual imbalance triggers a
+/// move.
 const NEARLY_FULL: f64 = 0.85;
-/// A move must free at least this share of its source, or files of others would cause endless moves.
+/// A move must free at least this fraction of its source disk. Otherwise an imbalance caused by
+/// unrelated files would keep moving tiny replicas.
 const GAIN_MIN: f64 = 0.001;
 
-/// A disk that can give up replicas.
+/// The space and the movable replicas of one disk.
 pub(crate) struct DiskUse<T> {
     pub(crate) number: usize,
     pub(crate) space: DiskSpace,
     pub(crate) accepts_logs: bool,
-    /// Whether it blocks producers, so that even a small replica gains by leaving.
+    /// Whether the disk is too full for producers, in which case even a small replica is worth
+    /// moving.
     pub(crate) is_full: bool,
     /// The replicas that may be moved, with their sizes in bytes.
     pub(crate) replicas: Vec<(u64, T)>,
@@ -95,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_end_on_disks_of_any_sizes() {
+    fn balancing_terminates_on_disks_of_any_sizes() {
         for seed in 0..200 {
             let mut seeded = Seeded(seed);
             let mut random = |limit| 1 + seeded.below(limit) as u64;

@@ -1,4 +1,4 @@
-//! Chooses the disks of new replicas, and holds the moves that were asked for (ADR 47).
+//! Chooses the disk for each new replica, and stores the requested moves between disks (ADR 47).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,14 +14,15 @@ use ottla_types::{Offset, PartitionId, PartitionIndex};
 
 use crate::{config::BrokerConfig, disk::Disk};
 
-/// A replica that should be on another disk.
+/// A requested move of a replica to another disk, and its progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Move {
     pub(crate) target: usize,
     /// Whether the broker chose the move itself, to balance its disks.
     pub(crate) is_automatic: bool,
-    /// The size and end of the copy so far.
+    /// The size of the copy on the target disk so far.
     pub(crate) size_bytes: u64,
+    /// The end offset of the copy on the target disk so far.
     pub(crate) end_offset: Offset,
 }
 
@@ -37,9 +38,9 @@ impl Move {
 #[derive(Default)]
 pub(crate) struct Wishes {
     pub(crate) moves: BTreeMap<PartitionId, Move>,
-    /// The disks that were asked for replicas which are not on this broker yet.
+    /// The disks that an operator requested for replicas that are not on this broker yet (KIP-113).
     pub(crate) awaited: BTreeMap<(String, PartitionIndex), usize>,
-    /// The disks on which space was found for offline replicas, until their logs exist.
+    /// The disk chosen for each offline replica that is to be re-replicated, until its log exists.
     pub(crate) rebuilds: BTreeMap<PartitionId, usize>,
     /// Replicas that an operator has placed, and that balancing leaves alone.
     pub(crate) pinned: BTreeSet<PartitionId>,
@@ -49,12 +50,13 @@ pub(crate) struct Wishes {
 pub(crate) struct DiskChoice {
     pub(crate) wishes: Mutex<Wishes>,
     pub(crate) wishes_changed: Notify,
-    /// How many new replicas each disk is owed.
+    /// The credit of each disk in the weighted round-robin for new replicas.
     credits: Mutex<Vec<f64>>,
 }
 
 impl DiskChoice {
-    /// Returns the disk for a new replica: the one that was asked for, or one by free space.
+    /// Returns the disk for a new replica: the requested disk if there is one, and otherwise one
+    /// chosen by free space.
     pub(crate) fn for_new(
         &self,
         config: &BrokerConfig,
@@ -62,7 +64,8 @@ impl DiskChoice {
         disks: &[Arc<Disk>],
         id: PartitionId,
     ) -> usize {
-        // The replica must exist somewhere, so only the worst disks are ruled out.
+        // The replica must go somewhere, so choose among the disks with the mildest drawbacks
+        // instead of requiring a healthy disk.
         let drawbacks = |disk: &Disk| {
             let is_cordoned = is_cordoned(config, image, disk.log_dir.path());
             (disk.log_dir.failed(), is_cordoned, !disk.accepts_logs())
@@ -86,7 +89,8 @@ impl DiskChoice {
             let mut weights = Vec::from_iter(disks.iter().map(weight));
             let record = image.partition(id);
             if record.is_some_and(|record| record.adding_replicas().contains(&config.broker_id)) {
-                // A copy may be large, so it goes to one of the disks with the most free space.
+                // A reassigned replica may be large, so it goes to one of the disks with the most
+                // free space.
                 let least = weights
                     .iter()
                     .flatten()
@@ -101,8 +105,8 @@ impl DiskChoice {
     }
 }
 
-/// Picks among the disks with a weight, so that over time each is picked in proportion to it. Always
-/// taking the emptiest would put a whole new topic on one disk.
+/// Picks a disk by weighted round-robin, skipping disks without a weight. Always picking the
+/// emptiest disk would put all partitions of a new topic on it.
 pub(crate) fn take_turn(credits: &mut Vec<f64>, weights: &[Option<u64>]) -> usize {
     credits.resize(weights.len(), 0.0);
     let total: f64 = weights.iter().flatten().map(|weight| *weight as f64).sum();
@@ -131,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_is_spread_in_proportion_to_free_space() {
+    fn new_replicas_are_spread_over_the_disks_in_proportion_to_free_space() {
         let mut credits = Vec::new();
         let mut counts = [0; 3];
         let weights = [Some(100), None, Some(300)];
@@ -140,7 +144,7 @@ mod tests {
             counts[take_turn(&mut credits, &weights)] += 1;
         }
         assert_eq!(counts, [2, 0, 6]);
-        // A disk that was left out has no claim to make up for it.
+        // A disk that was skipped gets no extra replicas later to make up for it.
         let turns = [(); 3].map(|()| take_turn(&mut credits, &[Some(1); 3]));
         assert_eq!(turns, [0, 1, 2]);
     }

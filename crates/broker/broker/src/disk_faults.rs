@@ -1,7 +1,8 @@
 //! Tells the controller which replicas a failed, absent, full or stalled disk affects (ADR 47).
 //!
-//! The reports are the difference between the local state and the metadata image, so a report that
-//! is lost or outdated is simply made again. Conditions of all disks go into the heartbeat instead.
+//! Each report is the difference between the local state and the metadata image, so a lost or
+//! outdated report is simply sent again. A condition that affects all disks is reported in the
+//! heartbeat instead.
 
 mod rebuilds;
 
@@ -26,9 +27,10 @@ use crate::{
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a round waits for the shards. One may be blocked on the disk that must be reported.
+/// How long a report waits for the shards to catch up. A shard may be blocked on the very disk that
+/// must be reported.
 const SHARDS_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long to wait for a change of the disks while the metadata has no mark of this broker.
+/// How often the replicas are compared with the metadata while no disk or registration changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Waits for the log directory to fail, then notifies the controller and the shards.
@@ -49,7 +51,8 @@ pub(crate) async fn watch_failure(shared: Arc<Shared>, disk: Arc<Disk>) {
         .post_all(|| Input::DirectoryFailed { disk: disk.number });
 }
 
-/// Goes on without a failed disk. With `now`, registers again for that.
+/// Removes a failed disk from the broker's future registrations. If `now` is set, the broker
+/// registers again immediately.
 pub(crate) fn drop_disk(shared: &Shared, disk: &Disk, now: bool) {
     shared
         .controller_client
@@ -67,7 +70,8 @@ pub(crate) fn on_disk_changed(shared: &Shared) {
     shared.disk_changed.notify_one();
 }
 
-/// Keeps the metadata's marks of this broker's replicas true.
+/// Keeps the disk faults that the metadata records for this broker's replicas in line with the
+/// state of the disks.
 pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
     let clock = &shared.clock;
     let controller_client = &shared.controller_client;
@@ -81,7 +85,8 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
         };
         let is_marked = has_marks(&controller_client.metadata().load());
         if !has_several && !is_marked {
-            return; // Only a start with fewer directories marks the replicas of a single disk.
+            // With a single disk, replicas have a fault only after a start with fewer directories.
+            return;
         }
         let index = controller_client.metadata().load().index;
         if !report(&shared, &disks, &mut left_out).await {
@@ -104,7 +109,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
         };
         let news = async {
             controller_client.metadata().until(has_news).await;
-            // Each round visits every partition.
+            // Limit the rate of reports, because each one visits every partition.
             clock.sleep(RETRY_DELAY).await;
         };
         tokio::select! {
@@ -116,12 +121,13 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
     }
 }
 
-/// Sends what the metadata does not show yet. Returns whether there was nothing. `left_out` is the
-/// number of replicas that there is no space to rebuild.
+/// Reports the replica conditions that the metadata does not show yet. Returns true if there was
+/// nothing to report. `left_out` tracks the number of offline replicas for which no disk has space.
 async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
     let controller_client = &shared.controller_client;
     let broker_id = shared.config.broker_id;
-    // In this order, the image has every replica that was placed on a disk before it failed.
+    // Read the disks' state before the image, so that the image has every replica that was placed
+    // on a disk before that disk failed.
     let dropped = Vec::from_iter(disks.iter().map(|disk| disk.is_dropped.load(SeqCst)));
     let image = controller_client.metadata().load_full();
     let own = image.broker(broker_id);
@@ -137,7 +143,8 @@ async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
     let failure = disks.iter().find(is_unreported);
     let failure = failure.map(|disk| ReplicaCondition::Failed(disk.opened.directory_id));
     let deadline = shared.clock.instant() + SHARDS_TIMEOUT;
-    // Twice, because a new partition gets its disk at the end of the round that responds.
+    // Wait twice, because a shard responds before the end of its round, when new partitions get
+    // their disks.
     let shards = async {
         shared.wait_for_shards().await;
         shared.wait_for_shards().await;
@@ -244,7 +251,7 @@ fn condition(
     let fault = record.disk_fault(shared.config.broker_id);
     let id = disk.opened.directory_id;
     match fault {
-        // The shard lets go of the replica when it sees the mark.
+        // Already reported. The shard drops the replica when it sees the fault in the metadata.
         Some(DiskFault::Offline { .. }) if disk.log_dir.failed() => None,
         Some(DiskFault::Full) | None if disk.log_dir.failed() => {
             dropped[disk.number].then_some(ReplicaCondition::Failed(id))
@@ -252,7 +259,8 @@ fn condition(
         Some(DiskFault::Offline { directories, .. }) if directories.contains(&id) => {
             Some(ReplicaCondition::Found(id))
         }
-        // An outdated log is of use only to a follower.
+        // This log is not on the disk that the metadata waits for, so it is outdated. Report it as
+        // lost once there is a leader to re-replicate it from.
         Some(DiskFault::Offline { .. }) => record.leader().map(|_| ReplicaCondition::Lost),
         Some(DiskFault::Full) => (!disk.is_degraded()).then_some(ReplicaCondition::Writable),
         None => (disk.is_degraded() && dropped.len() > 1).then_some(ReplicaCondition::Full),

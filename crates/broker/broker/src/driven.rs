@@ -57,10 +57,10 @@ pub struct DrivenBroker {
     recovered: Option<oneshot::Sender<Recovered>>,
 }
 
-/// Work that a thread of a pool would do.
+/// A queued job of a thread pool, for the simulator to run.
 pub struct DiskJob {
     pub run: Job,
-    /// The log directory that a flush waits for; `None` for all other jobs.
+    /// For a flush, the log directory that it syncs. `None` for all other jobs.
     pub syncs: Option<PathBuf>,
 }
 
@@ -69,8 +69,8 @@ impl DrivenBroker {
     /// restart of the broker.
     ///
     /// # Errors
-    /// A log directory cannot be opened, belongs to another node or cluster, or is a copy of another
-    /// one.
+    /// A log directory cannot be opened, belongs to another node or cluster, or is a copy of
+    /// another one.
     pub fn open(
         config: BrokerConfig,
         clock: Arc<DrivenClock>,
@@ -107,7 +107,7 @@ impl DrivenBroker {
         self.parts.handle()
     }
 
-    /// Returns the controller link, whose messages the caller must deliver.
+    /// Returns the controller client, whose messages the caller must deliver.
     pub fn controller_client(&self) -> &ControllerClient {
         &self.parts.shared.controller_client
     }
@@ -116,8 +116,8 @@ impl DrivenBroker {
     /// number of logs that lost flushed records.
     ///
     /// # Errors
-    /// The partitions of a log directory cannot be listed, or a log needs a retry. One that can never be
-    /// opened is no error: it counts among those that lost records.
+    /// Fails if the partitions of a log directory cannot be listed, or a log has a transient error.
+    /// A log that can never be opened is not an error: it counts as having lost records.
     pub fn recover(&mut self) -> Result<usize, LogDirError> {
         let no_retries = CancellationToken::new();
         no_retries.cancel();
@@ -130,7 +130,8 @@ impl DrivenBroker {
         Ok(damaged)
     }
 
-    /// Persists the broker epoch of an accepted registration and passes it to the controller link.
+    /// Persists the broker epoch of an accepted registration and passes it to the controller
+    /// client.
     pub fn on_registered(&self, incarnation: Uuid, epoch: BrokerEpoch) {
         let persisted = record_registration(&self.parts.disks, epoch);
         self.controller_client()

@@ -1,4 +1,4 @@
-//! The broker services that partitions use: replica streams, controller link and metrics.
+//! The broker services that partitions use: replica streams, the controller client and metrics.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ pub(crate) struct Env {
     pub(crate) cleaner: Arc<Cleaner>,
     /// Thread pool for reads from the page cache, shared by all shards.
     pub(crate) cache_pool: Arc<WorkerPool>,
-    /// Limits the bytes of batches that wait for room in their log's window, across all shards.
+    /// Limits the bytes of produced batches that are queued because their log's flush window is
+    /// full, across all shards.
     pub(crate) held_batches: Budget,
     pub(crate) disk_choice: Arc<DiskChoice>,
     pub(crate) peers: Peers,

@@ -1,14 +1,14 @@
 //! The order in which a pool runs the jobs of several tenants (guarantee `tenant-fairness`).
 //!
 //! # Invariant
-//! A free thread goes to the waiting tenant that has the fewest. Tenants with equally many take turns,
-//! and each tenant's jobs begin in order unless they are grouped.
+//! A free thread goes to the waiting tenant with the fewest running jobs. Tenants with equally many
+//! take turns, and each tenant's jobs begin in order unless they are grouped.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use ottla_budget::Tenant;
 
-/// The tenant `None` is the broker itself.
+/// A job queue that is fair among tenants. The tenant `None` stands for the broker's own jobs.
 pub(crate) struct FairQueue<J> {
     /// The tenants with a waiting or running job, in the order of their turns.
     tenants: VecDeque<TenantJobs<J>>,
@@ -36,8 +36,8 @@ impl<J> FairQueue<J> {
         self.waiting_mut(tenant).push_back(job);
     }
 
-    /// Like [`FairQueue::push`], but the groups among a tenant's jobs take turns too: the n-th waiting
-    /// job of a group begins before all jobs that come after the n-th of theirs.
+    /// Like [`FairQueue::push`], but round-robin among the groups within a tenant's jobs. For
+    /// example, with jobs A1, A2 and A3 waiting, B1 is queued before A2.
     pub(crate) fn push_grouped<G: Ord>(
         &mut self,
         tenant: Option<&Tenant>,
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_free_thread_goes_to_the_tenant_with_the_fewest() {
+    fn a_free_thread_goes_to_the_tenant_with_the_fewest_running_jobs() {
         let greedy = Tenant::named("greedy");
         let mut queue = FairQueue::default();
         (1..=4).for_each(|job| queue.push(Some(&greedy), job));

@@ -42,8 +42,8 @@ use crate::{
 use reading::{Delivery, DiskAccess, Read, ReadLimits};
 use remote::Downloads;
 
-/// A fetch stops waiting for `min_bytes` after it has read this many partitions and discarded their
-/// records. It reads again after every commit, and no quota counts that until it responds.
+/// A fetch stops waiting for `min_bytes` once it has read and discarded records this many times. A
+/// waiting fetch reads again whenever a high watermark advances, and no quota charges it for that.
 const DISCARDED_READS_MAX: usize = 4_096;
 
 /// The result of checking one fetched partition against its published view.
@@ -59,7 +59,7 @@ enum ReadPlan {
         view: Arc<View>,
         upper: Offset,
     },
-    /// The records are in the bucket. `chunk` is set once they have arrived.
+    /// The records are only in the bucket. `chunk` is set once they are downloaded.
     Remote {
         response: FetchedPartition,
         view: Arc<View>,
@@ -86,8 +86,8 @@ impl Drop for Waiting<'_> {
 
 impl BrokerHandle {
     /// Fetches records. Returns once `min_bytes` are available, the response is full, a partition
-    /// has an error, waiting has become too costly, or the deadline passes. An offset beyond the log
-    /// end may take longer, because leadership is confirmed first.
+    /// has an error, waiting has become too costly, or the deadline passes. An offset beyond the
+    /// log end may take longer, because leadership is confirmed first.
     pub async fn fetch(&self, request: FetchRequest) -> Vec<FetchResult> {
         let handles: Vec<Option<Arc<PartitionHandle>>> = request
             .partitions
@@ -132,7 +132,8 @@ impl BrokerHandle {
             && !request.partitions.is_empty()
             && request.deadline > self.shared.clock.instant();
         let mut downloads = Downloads::default();
-        // A consumer that has read everything will most likely wait, so it registers at once.
+        // Skip the first attempt for a consumer that is at the high watermark everywhere, because
+        // it will most likely have to wait.
         if !may_wait || !has_read_everything(request, handles) {
             let (responses, done) = self.try_fetch(request, handles, &mut downloads).await;
             if done || !may_wait {
@@ -318,7 +319,8 @@ fn plan(
     handle: &PartitionHandle,
 ) -> ReadPlan {
     let view = handle.view.load();
-    // A blocked shard renews no view, so a consumer could wait here in vain, also at a follower.
+    // A blocked shard publishes no new views, so a consumer would wait here forever. Send it to the
+    // current leader, also from a follower.
     if let Err(error) = bypass.check_consumer(partition.id, &view)
         && matches!(
             request.reader,

@@ -18,7 +18,7 @@ use crate::{
 /// A flush, with what it needs to run and to report.
 pub(crate) struct FlushTask {
     id: PartitionId,
-    /// In whose turn it runs.
+    /// The tenant whose fair share of the flush pool this flush uses.
     tenant: Option<Tenant>,
     job: FlushJob,
     flushes: Arc<Flushes>,
@@ -26,8 +26,9 @@ pub(crate) struct FlushTask {
     shard: Arc<Mailbox>,
 }
 
-/// A flush that waits for its turn and yields to commits, until it is hurried. If this is dropped
-/// first, as when the log closes, a flush that has not begun never runs.
+/// A background flush that runs when the disk has time, and pauses for the syncs that producers
+/// wait for, until [`DeferredFlush::hurry`] is called. Dropping the handle, as when the log closes,
+/// cancels a flush that has not begun.
 pub(crate) struct DeferredFlush(Arc<Mutex<Stage>>);
 
 enum Stage {
@@ -54,11 +55,12 @@ impl FlushTask {
         }
     }
 
-    /// Runs the flush, for which `bytes` of appends wait, in its tenant's next turn.
+    /// Queues the flush on the flush pool. `bytes` is the size of the appends that wait for it.
     pub(crate) fn submit(mut self, disk: &Disk, bytes: usize) {
         if self.job.is_awaited() {
             disk.budget.on_commit(self.clock.micros());
-            // The first small append has the journal's files created.
+            // The journal's files are created on demand, after the first small append asks for
+            // them.
             disk.wake_journal();
         }
         let clock = self.clock.clone();
@@ -91,8 +93,9 @@ impl FlushTask {
         deferred
     }
 
-    /// `on_sync` and `budget` are called between two syncs. In flush mode `page` the flush does not count
-    /// as a stall, because a whole segment may take long on a healthy disk.
+    /// Runs the flush, and calls `on_sync` and `budget` between its syncs. A flush that no
+    /// acknowledgement waits for is not tracked for stalls, because flushing a whole segment can
+    /// take long on a healthy disk.
     fn run<'a>(self, on_sync: &dyn Fn(), budget: impl Fn() -> Option<&'a Budget>) {
         let FlushTask {
             id,

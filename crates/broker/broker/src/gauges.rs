@@ -1,7 +1,9 @@
-//! The gauges of a broker's shards and links, which the tasks of `probes.rs` feed (ADR 58).
+//! The latency gauges of a broker's shards and network links, which the probe tasks update (ADR
+//! 58).
 //!
 //! # Invariant
-//! Reading them waits for no disk, shard or runtime, so a heartbeat can report that those hang.
+//! Reading the gauges waits for no disk, shard or runtime, so a heartbeat can still report that one
+//! of those hangs.
 
 use std::{collections::BTreeMap, sync::atomic::AtomicU64};
 
@@ -13,9 +15,9 @@ use ottla_types::{BrokerId, MonotonicMs};
 use crate::disk::{Disks, PROBE_INTERVAL_MS};
 
 pub(crate) struct Gauges {
-    /// One for the home shard of each group.
+    /// The latency of the home shard of each shard group.
     pub(crate) shards: Vec<Mutex<Gauge>>,
-    /// One for each broker that is being pinged.
+    /// The ping latency to each other broker in service.
     pub(crate) links: Mutex<BTreeMap<BrokerId, Gauge>>,
     pub(crate) load: Mutex<NodeLoad>,
     /// The index of the last image in which the broker or one of its disks was demoted, or zero.

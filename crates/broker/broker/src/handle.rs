@@ -192,7 +192,8 @@ impl BrokerHandle {
                 .any_disk(|disk| !disk.log_dir.failed() && !disk.space.stalled())
     }
 
-    /// Returns what this broker measures of its disks, its shards and its links to the other brokers.
+    /// Returns the measured latencies of this broker's disks, shards and network links to the other
+    /// brokers.
     pub fn probes(&self) -> ottla_metadata::detector::Probes {
         self.shared.controller_client.probes()
     }
@@ -202,12 +203,14 @@ impl BrokerHandle {
         &self.shared.config.supervisor
     }
 
-    /// Returns why [`BrokerHandle::image`] may be out of date, if it may be.
+    /// Returns why and for how long [`BrokerHandle::image`] may be out of date, or `None` if it is
+    /// current.
     pub fn staleness(&self) -> Option<crate::Staleness> {
         self.shared.controller_client.staleness()
     }
 
-    /// Changes whenever a partition leader is fenced without having closed its connections.
+    /// Returns a receiver of the partition leaders that were fenced without closing their
+    /// connections, as after a freeze or a network partition.
     pub fn silent_leaders(&self) -> watch::Receiver<Arc<Vec<crate::SilentLeader>>> {
         self.shared.controller_client.silent_leaders()
     }
@@ -235,8 +238,8 @@ impl BrokerHandle {
         NotServed::not_hosted(&self.image(), id)
     }
 
-    /// Returns `error`, or [`NotServed`] if the replica was deleted or reassigned during the request.
-    /// A removed replica has no log, which must not be reported as a storage error.
+    /// Returns `error`, or [`NotServed`] if the replica was deleted or reassigned during the
+    /// request. A removed replica has no log, which must not be reported as a storage error.
     pub(crate) fn unless_removed<E: From<NotServed>>(&self, id: PartitionId, error: E) -> E {
         match self.image().partition(id) {
             Some(record) if record.replicas().contains(&self.broker_id()) => error,
@@ -254,7 +257,7 @@ impl BrokerHandle {
         self.view_as_leader(id, current_leader_epoch, ListOffsetsError::Storage)
     }
 
-    /// Like [`BrokerHandle::leader_view`], with the error of another operation for a log that has `failed`.
+    /// Like [`BrokerHandle::leader_view`], but returns the error `failed` if the log has failed.
     pub(crate) fn view_as_leader<E: From<NotServed>>(
         &self,
         id: PartitionId,
@@ -279,9 +282,9 @@ impl BrokerHandle {
             && self.shared.bypass.check(id).is_ok()
     }
 
-    /// Records a batch that the caller rejected with a retriable error, so that the producer's later
-    /// batches cannot overtake it (guarantee `idempotent-writes`). Call this before passing those
-    /// batches to `produce`.
+    /// Records a batch that the caller rejected with a retriable error, so that the producer's
+    /// later batches cannot overtake it (guarantee `idempotent-writes`). Call this before passing
+    /// those batches to `produce`.
     pub fn record_rejected(&self, target: &BatchTarget, header: &BatchHeader) {
         let Some(batch) = BatchSequence::new(header) else {
             return;
@@ -388,8 +391,8 @@ impl BrokerHandle {
     /// Fails if a new id block is needed and no controller allocates one in time.
     pub async fn next_producer_id(&self) -> Result<ProducerId, ControllerError> {
         let mut block = self.shared.producer_ids.lock().await;
-        // A Kafka cluster that is mirrored may have issued the same low ids (guarantee
-        // `ids-never-reused`).
+        // Once the cluster allocates ids above 2^32, discard a block of lower ids: a mirrored Kafka
+        // cluster may have issued the same ids (guarantee `ids-never-reused`).
         let is_low = block.next >> 32 == 0 && self.image().next_producer_id.get() >> 32 > 0;
         if block.next >= block.end || is_low {
             let (next, end) = self.allocate_producer_ids().await?;

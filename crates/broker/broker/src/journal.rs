@@ -1,4 +1,5 @@
-//! Runs the syncs of a log directory's journal, and its maintenance.
+//! Runs the syncs and the maintenance of a log directory's journal, which is the write-ahead log
+//! through which small appends share one fsync.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,12 +18,12 @@ use crate::{
 /// Maximum delay between two runs of the journal's maintenance.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The commits of one shard that share a sync of a disk's journal.
+/// One sync of a disk's journal, which makes the recent appends of a shard's partitions durable.
 pub(crate) struct JournalSync {
     pub(crate) commits: Vec<(PartitionId, Commit)>,
-    /// Whether it began while another sync of this shard and disk was in flight.
+    /// Whether this sync began while another sync of the same shard and disk was in flight.
     pub(crate) overlaps: bool,
-    /// When it began, by [`Clock::micros`].
+    /// When this sync began, in microseconds of [`Clock::micros`].
     pub(crate) begun: u64,
     pub(crate) disk: Arc<Disk>,
     pub(crate) clock: Clock,

@@ -1,5 +1,5 @@
-//! Send queues and credit-based flow control for replica streams. A lane is one stream: each
-//! follower has a live lane and a catch-up lane to each of its leaders.
+//! Send queues and credit-based flow control for replica streams. Each follower has a live stream
+//! and a catch-up stream to each of its leaders.
 
 mod follower;
 
@@ -26,25 +26,32 @@ use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 
 pub(crate) use follower::{CreditGuard, Outbound, SendQueue};
 
-/// The lane on which a broker pings another. It carries no partition.
+/// The kind of stream on which a broker pings another. It carries no partition data.
 pub(crate) const PING_LANE: u32 = 2;
+
+/// The kind of stream that carries new appends, subscriptions and acknowledgements.
+pub(crate) const LIVE_STREAM: u32 = 0;
+
+/// The kind of stream that carries older records for followers that lag.
+pub(crate) const CATCH_UP_STREAM: u32 = 1;
 /// Maximum bytes of records and producer state in one message, unless a single frame is larger.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// A message of this size is sent before the end of its shard round, so that the followers write while
-/// the leader does.
+/// A message of this size is sent before the end of its shard round, so that the followers write
+/// while the leader does.
 const EARLY_SEND_BYTES: usize = 256 << 10;
 /// Maximum number of queued frames before the stream is closed (guarantee `access-control`). A
 /// well-behaved follower has at most one unread subscription response per partition.
 const CONTROL_FRAMES_MAX: usize = 1 << 20;
 
-/// A message that is still being filled. Its entries apply after its frames.
+/// A message to a follower that is still being filled. The follower applies its `frames` first,
+/// then its `entries`.
 #[derive(Default)]
 struct Draft {
     frames: Vec<Frame>,
     entries: Vec<Entry>,
     /// The batches of `entries`.
     records: Vec<Bytes>,
-    /// The size of all its records and producer state.
+    /// The bytes of records and producer state in this message.
     bytes: usize,
 }
 
@@ -59,7 +66,8 @@ struct LaneState {
     used: usize,
     /// Partitions that are blocked until flow-control credit returns.
     waiting: Vec<PartitionId>,
-    /// When the sender will next look for `marks` by itself. If unset, they must wake it.
+    /// When the sending task will next wake up by its timer to send `marks`. If this is `None`,
+    /// whoever adds to `marks` must wake the task.
     marks_due: Option<Instant>,
     closed: bool,
 }
@@ -76,12 +84,13 @@ impl LaneState {
             }
             return false;
         }
-        // The records come with newer offsets than the queued ones.
+        // The records carry a newer high watermark and log start offset, so drop the queued update.
         self.marks.swap_remove(&id);
         true
     }
 
-    /// Takes credit for `bytes`, and returns a message with room for them at the end of the queue.
+    /// Uses `bytes` of flow-control credit, and returns the last queued message, or a new one if
+    /// those bytes do not fit into it.
     fn reserve(&mut self, bytes: usize) -> &mut Draft {
         let is_full = |draft: &Draft| draft.bytes > 0 && draft.bytes + bytes > MESSAGE_BYTES_MAX;
         if self.drafts.back().is_none_or(is_full) {
@@ -94,7 +103,8 @@ impl LaneState {
     }
 
     fn push_frame(&mut self, frame: Frame, bytes: usize) {
-        // In the same message, the frame would overtake the entries.
+        // Start a new message if the last one has entries. The follower applies a message's frames
+        // first, so this frame would overtake them.
         if self
             .drafts
             .back()
@@ -107,7 +117,7 @@ impl LaneState {
     }
 }
 
-/// How much a lane may have in flight, and how it sends.
+/// The flow-control window and the message format of a replica stream.
 #[derive(Clone, Copy)]
 pub(crate) struct LaneSettings {
     /// The most bytes for which the follower has not returned credit.
@@ -182,8 +192,9 @@ impl Lane {
         true
     }
 
-    /// Like [`Lane::push_data`], for batches at the log end, of `bytes` in all. They may wait for those
-    /// of other partitions until the caller calls [`Lane::wake`].
+    /// Like [`Lane::push_data`], for newly appended batches with a total size of `bytes`. They may
+    /// be held back to share a message with other partitions, so the caller must call
+    /// [`Lane::wake`].
     pub(crate) fn push_batches(&self, entry: Entry, batches: &[Bytes], bytes: usize) -> bool {
         let mut state = self.state.lock();
         if !state.admit(entry.subscription.id, bytes, self.window_bytes()) {
@@ -259,7 +270,7 @@ impl Lane {
         });
     }
 
-    /// Credits `bytes` back to the lane and returns the blocked partitions that may send again.
+    /// Credits `bytes` back to the stream and returns the blocked partitions that may send again.
     pub(crate) fn return_credit(&self, bytes: u64) -> Vec<PartitionId> {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         let mut state = self.state.lock();
@@ -282,8 +293,9 @@ impl Lane {
         !was_closed
     }
 
-    /// Takes the next message, or returns `Ok(None)` if the stream is closed. `Err` means that
-    /// nothing is ready, and carries the time at which the caller must try again unprompted.
+    /// Takes the next message, or returns `Ok(None)` if the stream is closed. `Err` means that no
+    /// message is ready. It carries the time at which the caller must try again even without a
+    /// wake-up.
     pub(crate) fn take(&self, now: Instant) -> Result<Option<LeaderMessage>, Option<Instant>> {
         let mut state = self.state.lock();
         if state.closed {
@@ -309,7 +321,8 @@ impl Lane {
         Ok(Some(message))
     }
 
-    /// Waits for the next message. `timer` is reused, because postponing it costs next to nothing.
+    /// Waits for the next message. The caller supplies `timer`, because resetting a timer is much
+    /// cheaper than creating one.
     pub(crate) async fn next(&self, mut timer: Pin<&mut Sleep>) -> Option<LeaderMessage> {
         loop {
             match self.take(Instant::now()) {

@@ -9,7 +9,8 @@
 //! * One thread owns a partition's state. Other threads see only immutable views.
 //! * This crate does not use Kafka's wire types. Its errors state whether a write may still take
 //!   effect.
-//! * Sibling modules have no import cycle. `cargo xtask modules` prints the layers of the top-level ones.
+//! * Sibling modules have no import cycle. `cargo xtask modules` prints the layers of the top-level
+//!   ones.
 
 mod admission;
 mod api;

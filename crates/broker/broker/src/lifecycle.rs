@@ -1,4 +1,5 @@
-//! Runs a broker in production: shards on threads, background tasks on tokio, replication over gRPC.
+//! Runs a broker in production: shards on threads, background tasks on tokio, replication over
+//! gRPC.
 
 use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 
@@ -36,7 +37,7 @@ const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(5);
 pub struct Broker {
     parts: Arc<Parts>,
     shards: Vec<JoinHandle<()>>,
-    /// Stops the controller link, which is the last step of a graceful shutdown.
+    /// Stops the controller client, which is the last step of a graceful shutdown.
     stop_controller_client: CancellationToken,
 }
 
@@ -51,7 +52,8 @@ impl Broker {
         let new_read_pool =
             || WorkerPool::start_with_spare("read", threads.io_threads).map(Arc::new);
         let io_pool = new_read_pool()?;
-        // One more for the journal's maintenance.
+        // One thread for each journal sync that can be in flight, plus one for the journal's
+        // maintenance.
         let journal_threads =
             (crate::shard::SYNCS_MAX * config.shard_count()).min(threads.flush_threads) + 1;
         let directory_threads = threads.flush_threads.div_ceil(2);
@@ -185,10 +187,8 @@ async fn recover_with_retries(parts: Arc<Parts>) -> Option<Recovered> {
     loop {
         let attempt = Arc::clone(&parts);
         let attempt = move || {
-            (
-                attempt.recover(attempt.tasks.token(), &mut recovered),
-                recovered,
-            )
+            let result = attempt.recover(attempt.tasks.token(), &mut recovered);
+            (result, recovered)
         };
         recovered = match spawn_blocking(attempt).await {
             // Logs that were skipped because of the shutdown must not be reported as damaged.

@@ -14,7 +14,8 @@ use crate::{
     handle::BrokerHandle,
 };
 
-/// The most replicas whose directory is remembered before they exist.
+/// Maximum number of replicas that do not exist on this broker yet and whose requested log
+/// directory is remembered.
 const AWAITED_MAX: usize = 10_000;
 
 /// Why a replica is not being moved.
@@ -26,26 +27,28 @@ pub enum MoveError {
     Storage,
     #[error("the log directory is cordoned")]
     Cordoned,
-    /// The directory is used if the replica comes to this broker before it restarts.
+    /// The requested directory is remembered, and used if the replica is assigned to this broker
+    /// before the broker restarts.
     #[error("the partition has no replica on this broker")]
     NoReplica,
-    /// As for [`MoveError::NoReplica`].
+    /// The requested directory is remembered as for [`MoveError::NoReplica`].
     #[error("the partition does not exist")]
     UnknownPartition,
 }
 
-/// The copy that a move is filling.
+/// The incomplete copy of a replica that is being moved to another log directory (KIP-113).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FutureReplica {
     /// The target's position in [`BrokerHandle::log_dirs`].
     pub log_dir: usize,
     pub size_bytes: u64,
-    /// The number of offsets by which it trails the current replica.
+    /// The number of offsets by which the copy trails the current replica.
     pub offset_lag: i64,
 }
 
 impl BrokerHandle {
-    /// Describes the log directories in their configured order, then those that could not be opened.
+    /// Describes the log directories in their configured order, then those that could not be
+    /// opened.
     pub fn log_dirs(&self) -> Vec<LogDirInfo> {
         let config = &self.shared.config;
         let image = self.image();
@@ -98,7 +101,8 @@ impl BrokerHandle {
 
     /// Returns the current log directory of a local replica, and its move if one is under way.
     pub fn replica_location(&self, id: PartitionId) -> Option<(usize, Option<FutureReplica>)> {
-        // In this order, a move that ends meanwhile shows as either under way or done.
+        // Read the move before the replica's disk, so that a move that ends in between shows as
+        // either under way or done.
         let wish = self
             .shared
             .disk_choice
@@ -123,8 +127,8 @@ impl BrokerHandle {
         Some((disk, future))
     }
 
-    /// Starts to move a replica to the log directory `path`, in the background (KIP-113). Naming its
-    /// current directory cancels a move.
+    /// Starts to move a replica to the log directory `path`, in the background (KIP-113). Naming
+    /// its current directory cancels a move.
     ///
     /// # Errors
     /// The directory is unknown, offline, cordoned or too full, or the replica is offline or not on
@@ -134,7 +138,8 @@ impl BrokerHandle {
         let shared = &self.shared;
         let image = self.image();
         let disks = self.shared.disks();
-        // Kafka compares the text, so that a trailing slash names no directory.
+        // Compare the paths as text, as Kafka does. A path with a trailing slash then matches no
+        // directory.
         let is_named = |dir: &Path| dir.as_os_str() == path;
         let Some(target) = disks.iter().find(|disk| is_named(disk.log_dir.path())) else {
             let is_unusable = shared.config.unusable_dirs.iter().any(|dir| is_named(dir));
@@ -164,19 +169,20 @@ impl BrokerHandle {
             .as_ref()
             .map_or(0, |handle| handle.view.load().size_bytes())
             .saturating_sub(copy.map_or(0, |copy| copy.size_bytes));
-        if target.log_dir.failed()
+        let cannot_move = target.log_dir.failed()
             || !(stays || target.has_room_for(missing_bytes))
             || record.is_some_and(|record| record.is_offline_on(self.broker_id()))
             || handle
                 .as_ref()
-                .is_some_and(|handle| handle.view.load().failed)
-        {
+                .is_some_and(|handle| handle.view.load().failed);
+        if cannot_move {
             return Err(MoveError::Storage);
         }
         if !stays && is_cordoned(&shared.config, &image, target.log_dir.path()) {
             return Err(MoveError::Cordoned);
         }
-        let (mut wishes, has_choice) = (shared.disk_choice.wishes.lock(), disks.len() > 1);
+        let mut wishes = shared.disk_choice.wishes.lock();
+        let has_choice = disks.len() > 1;
         let Some(handle) = handle else {
             if has_choice {
                 if wishes.awaited.len() >= AWAITED_MAX {

@@ -1,8 +1,9 @@
 //! Bounds the producers and the segments of all local logs together (guarantees
 //! `bounded-resources`, `tenant-fairness`).
 //!
-//! Batches name no tenant, so a log is charged to the creator of its topic. Above a limit, the
-//! tenants with the most are cut down to an equal share, beginning with their largest logs.
+//! Batches do not identify a tenant, so a log is charged to the creator of its topic. Above a
+//! limit, the tenants that use the most are reduced to an equal share, beginning with their largest
+//! logs.
 
 use std::{
     collections::BTreeMap,
@@ -19,14 +20,15 @@ use crate::{
     view::{PartitionHandle, PartitionRegistry},
 };
 
-/// Beyond this many segments, an append starts a new one only because of `segment.bytes`.
+/// If all logs together have more segments than this, the largest logs roll on an append only for
+/// `segment.bytes`, and not for `segment.ms` or a full index.
 const SEGMENTS_MAX: usize = 100_000;
 
 type Count = fn(&PartitionHandle) -> &AtomicUsize;
 const PRODUCERS: Count = |handle| &handle.producer_count;
 const SEGMENTS: Count = |handle| &handle.segment_count;
 
-/// The most that one log may hold. `None` is no limit.
+/// The maximum numbers of producers and segments of one log. `None` means no limit.
 #[derive(Clone, Copy)]
 pub(crate) struct LogLimit {
     pub(crate) producers: Option<usize>,
@@ -86,8 +88,9 @@ impl<'a> LogLimits<'a> {
 }
 
 impl BrokerHandle {
-    /// Returns the memory of producer state, whose refusals are evictions; the segments, whose
-    /// refusals count the checks that found a log over its limit; and the batches that wait for a flush.
+    /// Returns the usage of three broker-wide limits: the memory of producer state, the number of
+    /// segments, and the bytes of batches that wait for a flush. For producer state, `refusals`
+    /// counts evictions. For segments, it counts the checks that found a log over its limit.
     pub fn log_usage(&self) -> [Usage; 3] {
         let image = self.image();
         let shared = &self.shared;

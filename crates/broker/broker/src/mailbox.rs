@@ -38,21 +38,25 @@ pub(crate) use router::{Router, group_of};
 
 /// Maximum number of rejected batches reported to a shard in one round.
 const REJECTED_MAX: usize = 16_384;
-/// How often a thread without the turn checks whether the other is blocked while timers are due.
+/// How often a shard's waiting thread wakes up after its timer is due, to take over in case the
+/// other thread has blocked.
 const STANDBY_INTERVAL: Duration = Duration::from_millis(200);
-/// After this long, further messages do not wait for a relay whose thread may be busy.
+/// If the relay task has not woken the shard within this time, its network thread may be busy, so
+/// the next message wakes the shard directly.
 const RELAY_DELAY_MAX: Duration = Duration::from_millis(1);
-/// The most acknowledgements that a network thread handles itself. Its other connections wait meanwhile.
+/// Maximum number of acknowledgements that a network thread handles itself instead of waking the
+/// shard. Its other connections wait meanwhile.
 const RELAYED_ACKS_MAX: usize = 256;
 
 /// The latest acknowledgement of each partition and follower.
 pub(crate) type QueuedAcks = IndexMap<(PartitionId, BrokerId), AckInput>;
 
-/// What a round of acknowledgements has done to the time of the shard's next timer.
+/// Whether a round that handled only acknowledgements has moved the shard's next timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NextTimer {
     Unchanged,
-    /// The shard's threads would sleep past it.
+    /// The timer is now earlier than the time until which the shard's threads sleep, so one must be
+    /// woken.
     Earlier,
 }
 
@@ -124,13 +128,14 @@ impl State {
 pub(crate) struct Mailbox {
     state: Mutex<State>,
     wake: Condvar,
-    /// Asks [`Mailbox::relay_wakes`] to wake a thread.
+    /// Asks the relay task, [`Mailbox::relay_wakes`], to wake one of the shard's threads.
     relay: Notify,
     produce_bytes_max: usize,
     produce_entries_max: usize,
     /// See [`Router::mark_blocked`].
     is_blocked: AtomicBool,
-    /// How often the shard has attended to a partition. It shows progress within a long round.
+    /// Counts how often the shard has handled a partition. The shard's probe uses it to see
+    /// progress within a long round.
     visits: AtomicU64,
 }
 
@@ -173,8 +178,8 @@ impl Mailbox {
         Ok(())
     }
 
-    /// Returns work that a round has left for the next one to the front of the queue. Only the thread
-    /// that has the turn may call this, and it sees the work when it begins its next turn.
+    /// Puts work that the current round has postponed back at the front of the queue. It wakes no
+    /// thread, so only the thread that is running the round may call it.
     pub(crate) fn put_back(&self, inputs: Vec<Input>, produces: Vec<ProduceInput>) {
         let mut state = self.state.lock();
         state.batch.inputs.splice(..0, inputs);
@@ -235,7 +240,8 @@ impl Mailbox {
         }
     }
 
-    /// Like `notify`, for the network tasks.
+    /// Like `notify`, for network tasks: wakes the shard through the relay task, so that several
+    /// requests share one wake-up.
     fn notify_through_relay(&self, mut state: MutexGuard<'_, State>) {
         let is_late = |at: tokio::time::Instant| at.elapsed() >= RELAY_DELAY_MAX;
         if !state.has_relay || state.relayed_at.is_some_and(is_late) {
@@ -247,10 +253,12 @@ impl Mailbox {
         }
     }
 
-    /// Wakes the shard for network tasks, but only after the other ready tasks have run. A thread
-    /// that is woken at once often preempts them, and then runs a round for a single request.
+    /// The relay task: wakes the shard on behalf of network tasks, but only after the other ready
+    /// tasks have run. A shard thread that is woken immediately often preempts those tasks, and
+    /// then runs a round for a single request.
     ///
-    /// If only acknowledgements are queued, it takes the turn and calls `count_acks` instead (ADR 69).
+    /// If only acknowledgements are queued, the relay runs the round itself by calling `count_acks`
+    /// (ADR 69).
     pub(crate) async fn relay_wakes(&self, count_acks: impl Fn(QueuedAcks) -> NextTimer) {
         struct Stop<'a>(&'a Mailbox);
         impl Drop for Stop<'_> {
@@ -280,7 +288,8 @@ impl Mailbox {
     }
 
     /// Enqueues `completion`, waits until there are messages or `timeout` has passed, and takes the
-    /// turn to run the shard. Returns `None` once the mailbox is closed.
+    /// *turn*: the exclusive right to run a round of the shard. Returns `None` once the mailbox is
+    /// closed.
     #[allow(clippy::disallowed_methods, reason = "the simulator never waits")]
     pub(crate) fn begin_turn(&self, completion: Option<Input>, timeout: Duration) -> Option<Batch> {
         let mut state = self.state.lock();
@@ -301,7 +310,8 @@ impl Mailbox {
         None
     }
 
-    /// Ends a turn. If this thread `will_block`, the other one takes over the queued messages.
+    /// Ends this thread's round. If the thread `will_block` in a journal sync, the shard's other
+    /// thread is woken for the queued messages.
     pub(crate) fn end_turn(&self, will_block: bool) {
         let mut state = self.state.lock();
         state.is_turn_taken = false;
@@ -310,7 +320,8 @@ impl Mailbox {
         }
     }
 
-    /// Only the thread that has the turn calls this.
+    /// Counts one handled partition. Only the thread that is running the round calls this, so it
+    /// needs no atomic increment.
     #[inline]
     pub(crate) fn count_visit(&self) {
         self.visits.store(self.visits() + 1, Ordering::Relaxed);
@@ -335,18 +346,26 @@ impl Mailbox {
             taken.inputs.extend(theirs);
             kept.inputs.extend(others);
         }
-        (taken.acks, kept.acks) = queued
+        let (taken_acks, kept_acks) = queued
             .acks
             .into_iter()
             .partition(|(_, ack)| ids.contains(&ack.id));
-        (taken.produces, kept.produces) = queued
-            .produces
-            .into_iter()
-            .partition(|produce| ids.contains(&produce.id));
-        (taken.rejected, kept.rejected) = queued
-            .rejected
-            .into_iter()
-            .partition(|(target, _)| matches!(target, BatchTarget::Id(id) if ids.contains(id)));
+        taken.acks = taken_acks;
+        kept.acks = kept_acks;
+
+        for produce in queued.produces {
+            let batch = if ids.contains(&produce.id) {
+                &mut taken
+            } else {
+                &mut *kept
+            };
+            batch.produces.push(produce);
+        }
+        for rejection in queued.rejected {
+            let is_taken = matches!(&rejection.0, BatchTarget::Id(id) if ids.contains(id));
+            let batch = if is_taken { &mut taken } else { &mut *kept };
+            batch.rejected.push(rejection);
+        }
         state.produce_bytes -= size_of_all(&taken.produces);
         taken
     }
@@ -369,7 +388,8 @@ impl Mailbox {
         self.notify(state);
     }
 
-    /// Drops the queued messages that a blocked shard can do without.
+    /// Drops or merges the queued messages that a blocked shard does not need, to bound its
+    /// mailbox.
     pub(crate) fn shed(&self) {
         let removed = shed::shed(&mut self.state.lock().batch);
         drop(removed);
@@ -380,11 +400,12 @@ impl Mailbox {
         self.state.lock().take()
     }
 
-    /// Takes the acknowledgements that [`Mailbox::relay_wakes`] would handle itself. Only for a shard
-    /// without threads and a relay.
+    /// Takes the acknowledgements that [`Mailbox::relay_wakes`] would handle itself. Only for a
+    /// shard without threads and a relay.
     pub(crate) fn take_lone_acks(&self) -> Option<QueuedAcks> {
         let mut state = self.state.lock();
-        // Without a relay, every message counts as having woken a thread.
+        // Without a relay, every posted message has set `is_waking`, although no thread exists.
+        // Clear it, or no acknowledgements would be taken.
         state.is_waking = false;
         state.take_lone_acks()
     }
@@ -458,13 +479,14 @@ mod tests {
         }
     }
 
-    /// What a relay has done, before it is dropped and so wakes the shard anyway.
+    /// The effects of a relay task, recorded before the task is dropped, since dropping it wakes
+    /// the shard.
     struct Relayed {
         has_counted: bool,
         has_woken: bool,
     }
 
-    /// Runs a relay for an acknowledgement and what `post` adds.
+    /// Runs a relay task on a mailbox with one acknowledgement and the messages that `post` adds.
     fn relay_ack(
         mailbox: &Mailbox,
         post: impl Fn(),
@@ -488,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn the_relay_counts_acknowledgements_only_while_the_shard_has_no_other_work() {
+    fn the_relay_handles_acknowledgements_itself_only_while_the_shard_has_no_other_work() {
         let counts = |post: fn(&Mailbox)| {
             let mailbox = Mailbox::new(100, 10);
             relay_ack(&mailbox, || post(&mailbox), || NextTimer::Unchanged).has_counted
@@ -500,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn the_relay_wakes_the_shard_for_what_comes_up_during_its_round() {
+    fn the_relay_wakes_the_shard_for_work_that_arises_while_it_handles_acknowledgements() {
         let wakes = |round: fn(&Mailbox) -> NextTimer| {
             let mailbox = Mailbox::new(100, 10);
             let relayed = relay_ack(&mailbox, || {}, || round(&mailbox));
@@ -516,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_acknowledgement_of_an_old_lane_does_not_hide_a_newer_one() {
+    fn a_late_acknowledgement_from_an_old_stream_does_not_replace_a_newer_one() {
         let mailbox = Mailbox::new(100, 10);
         let taken = |acks: &[AckInput]| {
             mailbox.post_acks(acks.iter().copied());

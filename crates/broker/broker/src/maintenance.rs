@@ -38,7 +38,8 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let mut limits = SpaceLimits::default();
     let mut clock_monitor = None;
     while !disk.log_dir.failed() {
-        // The first disk that works also watches the clock.
+        // Only one task must check the wall clock, so the lowest-numbered disk that has not failed
+        // does it.
         if !shared.any_disk(|other| other.number < disk.number && !other.log_dir.failed()) {
             clock_monitor
                 .get_or_insert_with(ClockMonitor::default)
@@ -97,7 +98,8 @@ pub(crate) async fn purge(disk: Arc<Disk>) {
     }
 }
 
-/// Saves the high watermarks that move between two checkpoints, until the log directory fails.
+/// Persists high watermarks soon after they advance, without waiting for the next periodic
+/// checkpoint. Runs until the log directory fails.
 pub(crate) async fn save_high_watermarks(shared: Arc<Shared>, disk: Arc<Disk>) {
     let moved = &disk.moved_high_watermarks;
     moved
@@ -140,8 +142,9 @@ fn recount_strays(disk: &Disk) {
     }
 }
 
-/// After a failed write, checks whether inodes or descriptors are still lacking. Otherwise health would
-/// pass as soon as the producers have given up.
+/// After a failed write, checks whether the disk still lacks inodes or the process still lacks file
+/// descriptors, and if so keeps the error current. Otherwise the health check would pass as soon as
+/// the producers stop retrying.
 async fn check_file_creation(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
     let now = shared.clock.now();
     if limits.denied.is_none() && !shared.replica_errors.has_recent(now) {
@@ -170,17 +173,19 @@ async fn check_space(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
         produce_bytes,
         replication_bytes,
     } = disk.reserves;
-    // Internal topics stop above the half that the cleaner needs to compact them.
+    // Writes to internal topics stop at three quarters of the smaller reserve. That is more than
+    // the half that the cleaner needs to compact them, so compaction can still free space.
     let internal_bytes = replication_bytes.min(produce_bytes) / 4 * 3;
     let minima = [produce_bytes, replication_bytes, internal_bytes];
     let before = limits.blocked;
     let blocked = limits.update(usable_bytes, minima, shared.clock.now());
-    disk.space
-        .set(std::array::from_fn(|at| match (blocked[at], minima[at]) {
+    disk.space.set(std::array::from_fn(|writer| {
+        match (blocked[writer], minima[writer]) {
             (true, _) => 0,
             (false, 0) => u64::MAX,
             (false, minimum) => usable_bytes.saturating_sub(minimum).saturating_add(1),
-        }));
+        }
+    }));
     let [produce_blocked, replication_blocked, internal_blocked] = blocked;
     if disk.space.is_low.swap(produce_blocked, Ordering::Relaxed) != produce_blocked {
         on_disk_changed(shared);
@@ -220,18 +225,19 @@ impl SpaceLimits {
             self.denied = None;
         }
         for (blocked, minimum) in self.blocked.iter_mut().zip(minima) {
-            *blocked = usable_bytes
-                < if *blocked {
-                    with_slack(minimum)
-                } else {
-                    minimum
-                };
+            let required_bytes = if *blocked {
+                with_slack(minimum)
+            } else {
+                minimum
+            };
+            *blocked = usable_bytes < required_bytes;
         }
         self.blocked
     }
 }
 
-/// Returns the offsets to checkpoint for every open log of a disk, from the published partition views.
+/// Returns the offsets to checkpoint for every open log of a disk, from the published partition
+/// views.
 fn published_marks(registry: &PartitionRegistry, disk: usize) -> Vec<PartitionMarks> {
     let all = registry.all();
     let mut marks: Vec<PartitionMarks> = all

@@ -68,14 +68,16 @@ counters! {
 
 counters! {
     BrokerMetrics, CounterValues, "one broker";
-    /// Producers that were forgotten because the broker or one partition held too many.
+    /// Producers whose state was evicted because the broker or one partition tracked too many.
     evicted_producers,
-    /// Batches that were refused because their producer was forgotten (guarantee
-    /// `idempotent-writes`).
+    /// Batches that were rejected because their producer's state had been evicted or had expired
+    /// (guarantee `idempotent-writes`).
     forgotten_producer_batches,
-    /// First batches that were accepted although the log has lost the ids of earlier producers.
+    /// Batches with sequence 0 that were accepted although they may be duplicates, because the log
+    /// has lost the state of earlier producers.
     unverified_batches,
-    /// Checks that found a log with more segments than its share.
+    /// Periodic checks that found a log over its share of the broker's segment limit. Such a log
+    /// does not roll early for `segment.ms` or a full index.
     held_rolls,
     /// Bytes appended for producers.
     bytes_in,

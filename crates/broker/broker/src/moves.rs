@@ -1,7 +1,8 @@
 //! Moves replicas between the broker's disks, on request and to balance them (ADR 47).
 //!
-//! Copying runs on the target's flush pool while the replica serves as usual. Its shard then copies
-//! the last records and switches in one step, so the replica never leaves the ISR.
+//! The log is copied on the target disk's flush pool while the replica serves as usual. The
+//! replica's shard then copies the last records and switches to the copy in one step, so the
+//! replica never leaves the ISR.
 
 mod leftovers;
 mod progress;
@@ -33,20 +34,24 @@ use crate::{
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const AUTOMATIC_BYTES_PER_SECOND: usize = 32 << 20;
 const STEP_BYTES: usize = 1 << 20;
-/// Moves that take turns. More than one, so that a log which grows faster than it is copied does not
-/// hold up all others.
+/// The number of moves that copy at the same time. It is above one so that a log which grows faster
+/// than it is copied does not delay all other moves.
 const CONCURRENT_MAX: usize = 2;
 const PAUSE: Duration = Duration::from_millis(200);
-/// A move is given up after this many errors in a row. One may just be a concurrent truncation.
+/// A move is abandoned after this many consecutive errors. A single error may only mean that the
+/// log was truncated during the copy.
 const FAILURES_MAX: u32 = 25;
-/// How long fetches may go on reading a source after the switch.
+/// How long a moved replica's old files are kept after the switch, for fetches that still read
+/// them.
 const PURGE_DELAY_MS: u64 = 2_000;
-/// The time without a move before the disks are compared, which lets their free space settle.
+/// How long no move must have run before the usage of the disks is compared again. The delay lets
+/// the measured free space catch up with the last move.
 const BALANCE_DELAY_MS: u64 = 10_000;
 
 struct Running {
     target: Arc<Disk>,
-    /// `None` only if a job that had it was lost.
+    /// The copy on the target disk. It is `None` only if the pool job that held the copy panicked
+    /// or was dropped.
     copy: Option<LogCopy>,
     failures: u32,
     progress: Progress,
@@ -56,16 +61,17 @@ struct Mover {
     shared: Arc<Shared>,
     disks: Arc<Disks>,
     running: BTreeMap<PartitionId, Running>,
-    /// The copies that no move is filling, by partition and disk.
+    /// The partial copies of ended or interrupted moves, by partition and disk number.
     leftovers: BTreeMap<(PartitionId, usize), Leftover>,
     /// The bytes that all moves have copied under a throttle.
     meter: RateMeter,
-    /// When to remove the sources of completed moves, by disk.
+    /// When to delete the old directories of completed moves, by the number of the source disk.
     purges: BTreeMap<usize, MonotonicMs>,
     balance_at: MonotonicMs,
 }
 
-/// Runs the moves, beginning with `unfinished`: the copies that an earlier process left on each disk.
+/// Runs the moves between disks until the broker stops. `unfinished` lists the partial copies that
+/// an earlier process left, each with its disk number, topic name and partition.
 pub(crate) async fn run(
     shared: Arc<Shared>,
     disks: Arc<Disks>,
@@ -112,7 +118,7 @@ pub(crate) async fn run(
 }
 
 impl Mover {
-    /// Begins and ends copies to match the wishes. Returns the moves whose turn it is.
+    /// Starts and stops copies to match the requested moves. Returns the moves that may copy now.
     async fn reconcile(&mut self) -> Vec<(Arc<PartitionHandle>, Move)> {
         let wanted = self.wanted();
         let is_wanted = |(id, running): &(PartitionId, Running)| {
@@ -120,10 +126,11 @@ impl Mover {
                 .get(id)
                 .is_some_and(|(_, wish)| wish.target == running.target.number)
         };
-        let ended: BTreeMap<_, _>;
-        (self.running, ended) = std::mem::take(&mut self.running)
-            .into_iter()
-            .partition(is_wanted);
+        let (continuing, ended): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            std::mem::take(&mut self.running)
+                .into_iter()
+                .partition(is_wanted);
+        self.running = continuing;
         for (id, Running { target, copy, .. }) in ended {
             self.leftovers
                 .extend(copy.map(|copy| ((id, target.number), Leftover::ended(copy))));
@@ -138,7 +145,7 @@ impl Mover {
                 .set_moving_in(incoming.map(|(id, _)| *id).collect())
             {
                 let log_dir = Arc::clone(&disk.log_dir);
-                // An error only leaves the gauge behind.
+                // Ignore errors: a failed count only leaves the stray partition gauge out of date.
                 disk.io_pool.submit(move || drop(log_dir.recount_strays()));
             }
         }
@@ -149,9 +156,13 @@ impl Mover {
                 let mut copy = target.log_dir.begin_copy(&handle.topic, *id);
                 info!(topic = %handle.topic, partition = %id.partition, to = %target.log_dir.path().display(),
                     automatic = wish.is_automatic, "moving replica");
-                // The directory lets a restart resume the move. The first step reports any error.
+                // Create the copy's directory now, so that the move resumes after a restart. If
+                // that fails, the first copy step reports the error.
                 let log_dir = Arc::clone(&target.log_dir);
-                let create = move || (log_dir.create_copy(&mut copy), copy).1;
+                let create = move || {
+                    let _ = log_dir.create_copy(&mut copy);
+                    copy
+                };
                 let copy = target.flush_pool.run(create).await;
                 self.running.insert(
                     *id,
@@ -174,7 +185,7 @@ impl Mover {
             .collect()
     }
 
-    /// Drops the wishes that are fulfilled or impossible, and returns the others.
+    /// Drops the move requests that are complete or impossible, and returns the remaining requests.
     fn wanted(&self) -> BTreeMap<PartitionId, (Arc<PartitionHandle>, Move)> {
         let shared = &self.shared;
         let image = self.shared.image.load_full();
@@ -198,14 +209,14 @@ impl Mover {
                 return false;
             };
             let target = &self.disks[wish.target];
-let view = handle.view.load();
+            let view = handle.view.load();
             let missing_bytes = view.size_bytes().saturating_sub(wish.size_bytes);
             let running = self.running.get(id);
             let segments = view.reader.as_ref().map_or(0, LogReader::segment_count);
             let reason = if target.log_dir.failed() || view.failed {
                 "a log directory has failed"
             } else if target.space.stalled() || self.disks[handle.disk()].space.stalled() {
-                // The switch would block the shard.
+                // The final switch syncs both disks on the shard's thread, which would hang.
                 "a log directory has stalled"
             } else if segments > shared.config.moved_segments_max {
                 "the log has too many segments"
@@ -280,7 +291,8 @@ let view = handle.view.load();
         result.unwrap_or(false)
     }
 
-    /// Charges `bytes` to the throttle, if there is one, and returns how long it pauses the copying.
+    /// Charges `bytes` to the throttle, if there is one, and returns how long it pauses the
+    /// copying.
     fn charge(&mut self, rate: Option<usize>, bytes: u64) -> Duration {
         let now = Duration::from_micros(self.shared.clock.micros());
         rate.map_or(Duration::ZERO, |rate| {
@@ -289,7 +301,8 @@ let view = handle.view.load();
         })
     }
 
-    /// Copies more, and switches if the copy has caught up. Returns whether more is left to copy.
+    /// Copies the next part of the log. If the copy has caught up, asks the shard to switch to it.
+    /// Returns whether more is left to copy.
     async fn step(
         &mut self,
         handle: &PartitionHandle,
@@ -372,8 +385,8 @@ let view = handle.view.load();
             let replicas = all.values().filter(|handle| {
                 handle.disk() == disk.number && !wishes.pinned.contains(&handle.id)
             });
-            // A replica outside the ISR is being filled, so its size says little. On a full disk
-            // it can catch up only by leaving.
+            // Skip replicas outside the ISR: they are still catching up, so their size is not
+            // final. On a full disk include them, because they can only catch up on another disk.
             let is_full = disk.space.is_low.load(Ordering::Relaxed);
             let is_in_sync = |id| {
                 image

@@ -23,8 +23,8 @@ impl BrokerHandle {
     /// may have more records (guarantees `monotonic-offsets`, `epoch-fencing`).
     ///
     /// # Errors
-    /// This broker is not the leader in `current_leader_epoch` or cannot confirm that it is, the offset
-    /// is not available yet, or the log cannot be read.
+    /// This broker is not the leader in `current_leader_epoch` or cannot confirm that it is, the
+    /// offset is not available yet, or the log cannot be read.
     pub async fn list_offset(
         &self,
         id: PartitionId,
@@ -148,7 +148,8 @@ impl BrokerHandle {
         let epochs = self.epochs_since(id, &view, requested).await;
         let epochs = epochs.ok_or(ListOffsetsError::Storage)?;
         let end = lineage::end_offset_for_epoch(&epochs, view.log_end_offset, requested);
-        // The leader of a mirrored partition has no epoch of its own in the log.
+        // A mirrored partition's log has only the source's epochs, not the current leader epoch. An
+        // epoch up to the current one that the log does not know ends at the log end offset.
         let end =
             end.or((requested <= view.leader_epoch).then_some((requested, view.log_end_offset)));
         let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;

@@ -1,4 +1,5 @@
-//! Collects what a shard's partitions send in one round, so that each peer gets one message (ADR 67).
+//! Collects what a shard's partitions send in one round, so that each peer gets one message (ADR
+//! 67).
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -8,7 +9,8 @@ use ottla_types::BrokerId;
 
 use crate::{lane::Lane, replica_fetcher::Fetchers};
 
-/// Each shard has its own, so that one that blocks delays no other's messages.
+/// The replication messages of one shard round. Each shard has its own buffer, so that a blocked
+/// shard does not delay the messages of other shards.
 #[derive(Default)]
 pub(crate) struct Outgoing {
     lanes: RefCell<Vec<Arc<Lane>>>,
@@ -16,7 +18,7 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    /// Notes that `lane` has something to send.
+    /// Records that `lane` has queued messages, so that [`Outgoing::send`] wakes its task.
     pub(crate) fn add_lane(&self, lane: &Arc<Lane>) {
         let mut lanes = self.lanes.borrow_mut();
         if !lanes.iter().any(|known| Arc::ptr_eq(known, lane)) {
@@ -29,7 +31,7 @@ impl Outgoing {
         by_leader.get_or_default(leader).push(ack);
     }
 
-    /// Passes everything to the tasks of the streams.
+    /// Wakes the streams that have data for followers, and queues the acknowledgements for leaders.
     pub(crate) fn send(&self, fetchers: &Fetchers) {
         for lane in self.lanes.borrow_mut().drain(..) {
             lane.wake();

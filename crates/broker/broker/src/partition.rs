@@ -80,8 +80,8 @@ use transactions::Transactions;
 #[derive(Clone, Copy)]
 pub(crate) struct Now {
     pub(crate) at: MonotonicMs,
-    /// The time for timestamps. Nothing may be deleted by it: see
-    /// [`ottla_controller_client::Link::time`].
+    /// The wall-clock time for record timestamps. It may be wrong, so retention must not use it:
+    /// see [`ottla_controller_client::ControllerClient::time`].
     pub(crate) wall: WallClockMs,
 }
 
@@ -271,7 +271,8 @@ impl Partition {
         }
     }
 
-    /// Finishes a shard round: starts a flush, and then does [`Partition::announce_changes`].
+    /// Finishes a shard round: starts a flush if one is needed, then calls
+    /// [`Partition::announce_changes`]. Returns the deadline of the next retry, if any.
     pub(crate) fn finish_round(&mut self, env: &Env, now: Now) -> Option<MonotonicMs> {
         self.start_flush_in_mode_ack(env);
         self.announce_changes(env, now)
@@ -311,7 +312,8 @@ impl Partition {
         deadline
     }
 
-    /// Updates this follower's offer to serve consumers, or this leader's list of offers.
+    /// On a follower, updates whether it offers to serve consumers (KIP-392). On a leader, updates
+    /// the list of followers that offer to.
     fn refresh_offers(&mut self, env: &Env) {
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
         let is_healthy = !self.damage.is_known() && !self.follower.was_demoted();

@@ -1,5 +1,6 @@
-//! Probes this broker's disks, shards and links. The heartbeats carry the results to the controller,
-//! which compares them with those of the other brokers (guarantee `slow-nodes-demoted`, ADR 58).
+//! Probes the latency of this broker's disks, shards and network links. Heartbeats carry the
+//! results to the controller, which compares them with those of the other brokers (guarantee
+//! `slow-nodes-demoted`, ADR 58).
 
 mod disks;
 mod links;

@@ -1,8 +1,8 @@
 //! Waits for the results of one produce request.
 //!
 //! At the deadline, batches without a result time out with an unknown outcome (guarantee
-//! `rejected-means-not-written`). The outcome is unknown too for those that a blocked shard holds
-//! after their leadership has moved. Neither cancels an append.
+//! `rejected-means-not-written`). A batch in a blocked shard fails earlier, also with an unknown
+//! outcome, once its partition has another leader. In both cases the append may still happen.
 
 use std::{
     future::Future,
@@ -27,7 +27,7 @@ pub struct ProduceFuture {
     completion: Arc<Completion>,
     bypass: Arc<Bypass>,
     deadline: Instant,
-    /// Ends at the deadline, or earlier to look for blocked shards.
+    /// A timer that fires at the deadline, or earlier to check for blocked shards.
     sleep: Option<Pin<Box<Sleep>>>,
 }
 
@@ -45,7 +45,8 @@ impl ProduceFuture {
         }
     }
 
-    /// Returns whether the deadline has passed, once it is time to look at the request again.
+    /// Polls the timer. When it fires, returns whether the deadline has passed. `false` means that
+    /// the caller should check for blocked shards and poll again.
     fn poll_timer(&mut self, context: &mut Context<'_>) -> Poll<bool> {
         if let Clock::Driven(clock) = &self.bypass.clock {
             return clock.poll_deadline(self.deadline, context).map(|()| true);
@@ -71,7 +72,8 @@ impl Future for ProduceFuture {
                     if self.bypass.check(batch.id).is_err() {
                         return Some(ProduceError::OutcomeUnknown);
                     }
-                    // Without another leader, the batch is likely to be appended in the end.
+                    // No other broker has taken over, so the batch will probably still be appended.
+                    // Fail it early only if a retry cannot duplicate it.
                     let may_resend = matches!(batch.resend, Resend::Harmless);
                     (may_resend && self.bypass.holds_up_other_disks(batch.id))
                         .then_some(ProduceError::TimedOut)

@@ -33,20 +33,22 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
-    /// The number of disks that are done. A retry continues with the next one.
+    /// The number of disks whose logs are recovered. A retry continues with the next disk.
     pub(crate) disks: usize,
     /// Replicas that lost flushed records, or whose log cannot be opened (guarantee
     /// `leader-completeness`).
     pub(crate) damaged: Vec<PartitionId>,
-    /// Every partition with a directory, also a retained one, whether or not its log could be opened.
+    /// Every partition with a directory, including soft-deleted ones and logs that could not be
+    /// opened.
     pub(crate) found: BTreeSet<PartitionId>,
     pub(crate) counters: UsedCounters,
-    /// With several disks, the logs of each. The shards get them only after a comparison.
+    /// The opened logs by disk number, if the broker has several disks. They go to the shards only
+    /// after all disks are recovered, because two disks may have a log of the same partition.
     pub(crate) held: BTreeMap<usize, Vec<FoundLog>>,
 }
 
-/// Opens every log of a disk, hands it to its shard and adds it to `recovered`. Blocks on disk I/O, so
-/// it must not run on an async thread. After an error, no log of this disk is open.
+/// Opens every log of a disk, hands it to its shard and adds it to `recovered`. Blocks on disk I/O,
+/// so it must not run on an async thread. After an error, no log of this disk is open.
 pub(crate) fn recover(
     config: &BrokerConfig,
     disk: usize,
@@ -93,7 +95,8 @@ pub(crate) fn recover(
         }
         open_remaining();
     });
-    // A log whose retries were stopped is not known to be damaged.
+    // A transient error here means that shutdown interrupted the retries. Fail the recovery instead
+    // of reporting that log as damaged.
     let settled = opened.into_inner().into_iter().map(|found| match found {
         (_, _, Err(error)) if error.is_transient() => Err(error),
         found => Ok(found),
@@ -145,7 +148,8 @@ pub(crate) fn hand_to_shards(
                 by_group[router.group_of(id)].push(RecoveredLog::new(id, topic, None));
                 continue;
             }
-            // The replica stays offline. Its shard retries or removes the log once metadata arrives.
+            // The replica stays offline. Its shard retries or removes the log once metadata
+            // arrives.
             Err(error) => {
                 recovered.damaged.push(id);
                 error!(%topic, partition = %id.partition, %error, "recover log");
@@ -322,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_lost_its_end_is_damaged_at_the_next_start_too() {
+    fn a_log_that_lost_flushed_records_is_reported_as_damaged_again_at_the_next_start() {
         let files = MemFiles::new();
         let config = config(&files, FlushMode::Fsync);
         write_log(&config, Offset::saturating(3));

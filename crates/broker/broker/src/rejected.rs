@@ -10,7 +10,8 @@
 //! * On OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its producer epoch and resends all
 //!   unacknowledged batches on every partition, which duplicates those already stored.
 //!
-//! A new leader cannot know what its predecessor rejected, so it briefly assumes that of every gap.
+//! A new leader cannot know which batches the previous leader rejected. So for a few seconds it
+//! treats every sequence gap as the result of a rejection.
 //!
 //! # Invariant
 //! Only shards hold this state. A rejection outside the shard goes through the shard's mailbox, so
@@ -28,7 +29,8 @@ const RETENTION_MS: u64 = 60_000;
 /// How long after a rejection a sequence gap gets a retriable error. After that the client is
 /// assumed to have dropped the rejected batch, and gets an out-of-order error.
 const IN_FLIGHT_MS: u64 = 10_000;
-/// How long after taking over from another leader a missing batch may be one that it rejected.
+/// How long a new leader assumes that a sequence gap comes from a batch that the previous leader
+/// rejected.
 const TAKEOVER_MS: u64 = 5_000;
 const PRODUCERS_MAX: usize = 1_024;
 /// Maximum number of partitions tracked by a shard that does not host them (guarantee
@@ -97,12 +99,14 @@ impl RejectedBatches {
         }
     }
 
-    /// Returns whether an earlier batch of the same producer may have been rejected, and is missing.
+    /// Returns whether an earlier batch of the same producer may have been rejected, and is
+    /// missing.
     pub(crate) fn blocks(&self, now: MonotonicMs, batch: BatchSequence) -> bool {
         self.has_earlier(now, batch, RETENTION_MS) || self.follows_takeover(now, batch)
     }
 
-    /// Returns the error for a batch with a sequence gap: retriable if a recent rejection caused it.
+    /// Returns the error for a batch with a sequence gap: retriable if a recent rejection caused
+    /// it.
     pub(crate) fn gap_error(&self, now: MonotonicMs, batch: BatchSequence) -> ProduceError {
         if self.has_earlier(now, batch, IN_FLIGHT_MS) || self.follows_takeover(now, batch) {
             ProduceError::EarlierBatchRejected
@@ -200,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_batch_waits_for_the_rejected_one() {
+    fn a_rejected_batch_blocks_the_producers_later_batches_until_it_is_accepted() {
         let now = MonotonicMs(1_000);
         let mut rejected = RejectedBatches::default();
         for sequence in [3, 0, 1, 2] {
@@ -242,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_final_once_the_takeover_is_over() {
+    fn a_sequence_gap_is_retriable_only_shortly_after_a_leader_change() {
         let mut rejected = RejectedBatches::default();
         let end = MonotonicMs(TAKEOVER_MS);
         rejected.on_takeover(MonotonicMs(0));
@@ -264,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_rejected_before_the_partition_exists_are_claimed_once() {
+    fn rejections_from_before_a_partition_exists_are_passed_to_it_once() {
         let topic: Arc<str> = Arc::from("t");
         let id = |index| PartitionId {
             topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
@@ -292,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn unclaimed_batches_are_bounded() {
+    fn rejections_for_unknown_partitions_are_bounded() {
         for partitions in [100, 10_000] {
             let mut unclaimed = UnclaimedBatches::default();
             for producer in 0..70_000 {

@@ -1,4 +1,4 @@
-//! What the uploads, backups and restores of `ottla-remote` need from the broker.
+//! The broker's API for the uploads, backups and restores of `ottla-remote`.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -41,12 +41,14 @@ pub struct LedLog {
     pub id: PartitionId,
     pub topic: Arc<str>,
     pub leader_epoch: LeaderEpoch,
-    /// `None` if nothing is in the bucket or is to go there.
+    /// The partition's log in the bucket. `None` if it has no records there and does not upload
+    /// any.
     pub remote: Option<RemoteState>,
     /// The log start offset that clients see, which may be in the bucket.
     pub log_start_offset: Offset,
     pub local_start: Offset,
-    /// For a mirrored partition, at most the offset below which its promotion removes nothing.
+    /// The last stable offset. For a mirrored partition it is capped so that a promotion never
+    /// truncates records below it.
     pub last_stable_offset: Offset,
     pub is_mirrored: bool,
     pub high_watermark: Offset,
@@ -89,7 +91,8 @@ impl LedLog {
         lineage::last_record_epoch(&self.local_epochs, self.local_start, self.log_end_offset)
     }
 
-    /// Returns whether the local log continues a remote one with these epochs and this end.
+    /// Returns whether the local log continues, without diverging, a log in the bucket that has the
+    /// leader epochs `epochs` and ends at `end`.
     pub fn continues(&self, epochs: &[EpochStart], end: Offset) -> bool {
         let last_epoch = lineage::last_record_epoch(epochs, Offset::ZERO, end);
         last_epoch.is_some()
@@ -101,7 +104,8 @@ impl LedLog {
             )
     }
 
-    /// Returns the leader epochs of a remote log that had `uploaded`, and gains the local `offsets`.
+    /// Returns the leader epoch history that the log in the bucket has after the local records at
+    /// `offsets` are uploaded. `uploaded` is its history before the upload.
     pub fn epochs_after_upload(
         &self,
         uploaded: &[EpochStart],
@@ -115,10 +119,11 @@ impl LedLog {
         )
     }
 
-    /// Returns the aborted transactions that overlap `offsets`, which were read after this snapshot.
+    /// Returns the aborted transactions that overlap `offsets`, which were read after this
+    /// snapshot.
     ///
     /// # Errors
-    /// The log was truncated or compacted since.
+    /// Fails if the log was truncated or compacted after this snapshot was taken.
     pub fn aborted(&self, offsets: Range<Offset>) -> Result<Vec<AbortedTransaction>, ReadError> {
         self.reader
             .aborted_transactions(self.aborted_version, offsets)
@@ -135,7 +140,8 @@ impl BrokerHandle {
         LedLog::of(&*self.shared.registry.get(id)?, &self.image())
     }
 
-    /// Returns the partitions that this broker leads, of the topics that `selects`, in id order.
+    /// Returns the partitions that this broker leads, sorted by id, of the topics for which
+    /// `selects` returns true.
     pub fn led_logs(&self, selects: impl Fn(&str) -> bool) -> Vec<LedLog> {
         let all = self.shared.registry.all();
         let image = self.image();
@@ -145,10 +151,11 @@ impl BrokerHandle {
         logs
     }
 
-    /// Takes a step in filling a partition that is being restored, and returns its flushed offset.
+    /// Performs one step of filling a restored or mirrored partition. Returns the flushed offset
+    /// for a restore step, and the log end offset for appended mirror batches or markers.
     ///
     /// # Errors
-    /// Why the download must begin again.
+    /// Fails if the replica cannot take the step. The download must then start again.
     pub async fn download(&self, id: PartitionId, step: Download) -> Result<Offset, CopyError> {
         let (reply, response) = oneshot::channel();
         self.shared
@@ -191,12 +198,13 @@ impl BrokerHandle {
         published.map_err(|_| ChangeRemoteError::Stale)
     }
 
-    /// Waits until the views of these partitions show everything that was sent to them before this
-    /// call. It waits for no other shard, which may be blocked (guarantee
-    /// `disk-failure-isolation`).
+    /// Waits until the published views of these partitions reflect every input that was posted to
+    /// them before this call. It waits only for their own shards, because another shard may be
+    /// blocked (guarantee `disk-failure-isolation`).
     pub async fn wait_for_views(&self, ids: &[PartitionId]) {
         let router = &self.shared.router;
-        // A shard publishes at the end of the round in which it responds.
+        // A shard responds to a barrier before it publishes the views of that round. The response
+        // to a second barrier proves that the first round has ended.
         for _ in 0..2 {
             let mut replies = BTreeMap::new();
             for &id in ids {
@@ -214,8 +222,9 @@ impl BrokerHandle {
         }
     }
 
-    /// Commits the log start offset of a DeleteRecords request, if the metadata has to keep it.
-    /// Returns that offset.
+    /// Commits a DeleteRecords request's log start offset to the metadata, if the partition has a
+    /// log in the bucket. Returns the new log start offset, or `None` for a partition without such
+    /// a log.
     pub(crate) async fn trim_remote(
         &self,
         id: PartitionId,
@@ -228,7 +237,8 @@ impl BrokerHandle {
                 .registry
                 .get(id)
                 .map(|handle| handle.view.load());
-            // The shard must not accept what this has skipped.
+            // This replica is not the leader, but may be by the time the request reaches the shard.
+            // Fail now, or the shard would delete records without the commit to the metadata.
             let leader = leader
                 .filter(|view| view.remote.is_some())
                 .map(|view| view.leader);

@@ -6,16 +6,19 @@ use parking_lot::Mutex;
 
 use ottla_types::{MonotonicMs, Offset, PartitionId};
 
-/// For how long the error of a running replica counts, unless its log changes.
+/// How long a running replica's error affects health checks, unless its log end offset changes
+/// first.
 const LIFETIME_MS: u64 = 10_000;
 
 /// Why a replica has made no progress.
 #[derive(Clone)]
 pub(crate) struct ReplicaError {
-    /// A clause that follows "broker 1", such as "cannot open the log: permission denied".
+    /// Completes a sentence that starts with "broker 1", such as "cannot open the log: permission
+    /// denied".
     pub(crate) reason: String,
     at: MonotonicMs,
-    /// The log end offset at that time. The error is over once the log has changed.
+    /// The log end offset when the error occurred. The error counts as resolved once that offset
+    /// changes.
     pub(crate) log_end_offset: Offset,
 }
 

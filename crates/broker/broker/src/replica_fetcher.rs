@@ -1,5 +1,4 @@
-//! The follower's side of replica streams: a live stream and a catch-up stream (the two lanes) to
-//! each leader.
+//! The follower's side of replica streams: a live stream and a catch-up stream to each leader.
 //!
 //! The streams stay connected while any local replica follows that leader, and reconnect within 20
 //! to 100 ms. Shards enqueue subscriptions and acknowledgements without blocking.
@@ -47,16 +46,16 @@ use crate::{
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 const BACK_OFF_MAX: Duration = Duration::from_millis(100);
-/// The least timeout of TCP, and of the response to a hello.
+/// The minimum timeout for connecting to a leader, and for its response to the hello message.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// How often a replica stream checks that it is still needed and matches both registrations, besides
-/// after each change of the metadata.
+/// How often a replica stream checks that it is still needed and matches both registrations,
+/// besides after each change of the metadata.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a leader is suspected dead after its stream breaks. The controller fences a dead broker
 /// within this time.
 const SUSPECT_FOR: Duration = Duration::from_secs(3);
-/// A follower takes whatever gRPC can frame, because it must replicate any batch that its leader has
-/// accepted. Memory is taken only as the bytes arrive.
+/// A follower accepts the largest message that gRPC can frame, because it must replicate any batch
+/// that its leader has accepted. Memory is allocated only as the bytes arrive.
 const MESSAGE_BYTES_MAX: usize = u32::MAX as usize;
 /// The HTTP/2 window size. Replica streams have their own flow control, so this is large enough
 /// never to limit them.
@@ -81,10 +80,10 @@ struct Link {
 /// The failures of the streams to one leader.
 #[derive(Default)]
 struct StreamErrors {
-    /// The origin of the times in `repeated`.
+    /// The instant from which the millisecond times in `repeated` are counted.
     first: Option<Instant>,
     repeated: RepeatedFailure,
-    /// The error of the last warning.
+    /// The error that was last logged as a warning, while the streams keep failing.
     persistent: Option<String>,
 }
 
@@ -124,7 +123,7 @@ pub(crate) struct Fetchers {
     tasks: TaskGroup,
     shutdown: CancellationToken,
     links: Mutex<HashMap<BrokerId, Arc<Link>>>,
-    /// The pings that the simulator has yet to take.
+    /// The pings that the simulator has yet to deliver. Always empty in production.
     driven_pings: Mutex<Vec<ping::Ping>>,
     /// A self-reference for spawning stream tasks.
     this: Weak<Fetchers>,
@@ -250,7 +249,8 @@ impl Fetchers {
     async fn run(&self, link: Arc<Link>, lane: u32) {
         let mut backoff = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
         while !self.shutdown.is_cancelled() {
-            // Created before the check, so that it misses no notification.
+            // Create the future before checking `wanted`, so that no notification in between is
+            // missed.
             let acquired = link.wake.notified();
             if link.wanted.load(Ordering::SeqCst) == 0 {
                 self.shutdown.run_until_cancelled(acquired).await;

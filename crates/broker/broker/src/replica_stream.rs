@@ -1,9 +1,9 @@
-//! The leader's side of replica streams: the gRPC service and the open lanes of all followers.
+//! The leader's side of replica streams: the gRPC service and the open streams of all followers.
 //!
 //! # Invariants
-//! * The bytes in flight on a lane never exceed its window, except for a single oversized frame.
-//! * A lane sends frames in the order they were queued. Only offset updates are coalesced.
-//! * Flow-control credit belongs to one lane and is discarded when it closes.
+//! * The bytes in flight on a stream never exceed its window, except for a single oversized frame.
+//! * A stream sends frames in the order they were queued. Only offset updates are coalesced.
+//! * Flow-control credit belongs to one stream and is discarded when that stream closes.
 
 mod hello;
 
@@ -42,10 +42,11 @@ use crate::{
 /// Maximum size of a message from a follower. It fits acknowledgements for 100,000 partitions and
 /// bounds the memory used for decoding (guarantee `access-control`).
 pub(crate) const FOLLOWER_MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// How long a new high watermark waits for records to travel with. A message of its own wakes
-/// the follower's network thread and its shard.
+/// How long a new high watermark may wait to be sent together with records. Sending it in a message
+/// of its own costs the follower a wake-up of a network thread and a shard.
 const MARKS_INTERVAL: Duration = Duration::from_millis(20);
-/// The same where consumers are sent to followers (KIP-392), and so wait for the high watermark there.
+/// A shorter [`MARKS_INTERVAL`] for clusters in which followers serve consumers (KIP-392), because
+/// those consumers wait for the high watermark to reach the follower.
 const SERVING_MARKS_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Closes a follower's send queue when its gRPC response stream is dropped.
@@ -331,7 +332,7 @@ mod tests {
     };
 
     #[test]
-    fn closing_the_catch_up_lane_closes_the_live_lane() {
+    fn closing_the_catch_up_stream_closes_the_live_stream() {
         for first in [0, 1] {
             let streams = FollowerStreams::new(
                 Arc::new(BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[])),

@@ -1,13 +1,13 @@
 //! Limits the lines that a shard logs about changes of roles and ISRs.
 //!
-//! A shard waits for each line, and a failover can change the role of a hundred thousand replicas.
+//! Logging blocks the shard, and one failover can change the role of a hundred thousand replicas.
 
 use std::cell::Cell;
 
-/// The most lines at level INFO from one tick of the shard to the next.
+/// Maximum number of role and ISR changes that a shard logs at level INFO between two ticks.
 const LINES_MAX: u64 = 256;
 
-/// Counts the changes since the last tick.
+/// Counts a shard's role and ISR changes since its last tick.
 #[derive(Default)]
 pub(crate) struct RoleLog(Cell<u64>);
 

@@ -46,7 +46,8 @@ pub struct ScrubStatus {
     pub read_bytes: u64,
     pub passes: u64,
     pub last_end: Option<WallClockMs>,
-    /// Number of logs that the current or last pass skipped because of errors other than corruption.
+    /// Number of logs that the current or last pass skipped because of errors other than
+    /// corruption.
     pub unread_logs: u64,
     /// Corrupt replicas found by the current or last pass, including those repaired since.
     pub found: Vec<DamagedReplica>,

@@ -109,7 +109,7 @@ async fn pass(shared: &Shared, requested: bool) {
     info!(logs, bytes = status.read_bytes, unread, "logs scrubbed");
 }
 
-/// Why a log was not read to its end.
+/// Why the scrubber could not verify a log to its end.
 #[derive(Debug, thiserror::Error)]
 enum ScrubError {
     #[error(transparent)]
@@ -154,10 +154,14 @@ async fn scrub_log(
             status.found.extend(found);
         }
         let mut pause = pace.pause(read, shared.clock.now());
-        // A pause can take days, and must not keep the space of deleted files from being freed.
+        // A pause can last days. Wake up regularly and close the segment files that were deleted
+        // meanwhile, so that their disk space is freed.
         while !is_done && !pause.is_zero() && is_same_log() {
             if scrub.is_outdated() {
-                let job = shared.io_pool.run(move || (scrub.refresh(), scrub).1);
+                let job = shared.io_pool.run(move || {
+                    scrub.refresh();
+                    scrub
+                });
                 scrub = job.await.ok_or(ScrubError::Stopping)?;
             }
             shared.clock.sleep(pause.min(RELEASE_INTERVAL)).await;

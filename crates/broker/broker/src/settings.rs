@@ -1,7 +1,9 @@
-//! Resolves the topics' configs against a metadata image, once for all who need them.
+//! Resolves the topics' effective configs from a metadata image, and caches them for all shards and
+//! request handlers.
 //!
-//! The controllers cannot use these values, which depend on a broker's file. What they decide
-//! (`min.insync.replicas`, unclean elections, the protection of internal topics) is in the image.
+//! These values also depend on this broker's static config, so the controllers cannot use them. The
+//! settings that the controllers enforce (`min.insync.replicas`, unclean elections, the protection
+//! of internal topics) are resolved from the image alone.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -24,7 +26,7 @@ type Lazy = Arc<OnceLock<Arc<TopicSettings>>>;
 #[derive(Clone, Debug)]
 pub struct TopicSettings {
     pub config: TopicConfig,
-    /// The part that storage needs.
+    /// The settings that the storage layer needs.
     pub log: LogConfig,
     pub(crate) flush_mode: FlushMode,
     /// Whether retention is off, because the cluster was restored and no operator has released it.
@@ -33,7 +35,7 @@ pub struct TopicSettings {
     pub(crate) has_bucket: bool,
     /// Whether leaders upload the records, for tiering or for the backup.
     pub is_uploaded: bool,
-    /// Whether uploaded records leave the brokers by `local.retention.*`.
+    /// Whether records are deleted locally according to `local.retention.*` once they are uploaded.
     pub(crate) is_tiered: bool,
 }
 
@@ -58,7 +60,7 @@ impl TopicSettings {
             .remote
             .as_ref()
             .filter(|remote| remote.is_writable && !is_read_only_restore);
-        // Coordinators read their topics from the local log.
+        // Internal topics are never tiered, because coordinators read them only from the local log.
         let is_tiered = remote.is_some()
             && config.remote_storage_enable
             && !config.remote_log_copy_disable
@@ -75,7 +77,8 @@ impl TopicSettings {
         }
     }
 
-    /// Returns whether tiering was turned off with consent to delete what it has moved to `log`.
+    /// Returns whether the tiered records in `log` are to be deleted, because tiering was turned
+    /// off with `remote.log.delete.on.disable=true`.
     pub fn drops_history(&self, log: &RemoteLog) -> bool {
         let topic = &self.config;
         log.is_tiered && !topic.remote_storage_enable && topic.remote_log_delete_on_disable
@@ -124,8 +127,9 @@ pub(crate) struct Settings {
     pub(crate) cleaner: CleanerConfig,
     /// Shared by all topics without configs of their own.
     pub(crate) defaults: Arc<TopicSettings>,
-    /// The other topics, by name. Each is resolved by its first reader, and not by the thread that
-    /// applies images, which must keep up however many topics have changed.
+    /// The settings of the topics that have configs of their own, by name. Each entry is resolved
+    /// by its first reader, so that the thread that applies images stays fast however many topics
+    /// change.
     configured: Arc<HashMap<Arc<str>, Lazy>>,
 }
 
@@ -161,9 +165,11 @@ impl Settings {
         changed_topics(&before.image, &self.image)
     }
 
-    /// Returns the settings of the next image. Keeps those whose inputs have not changed.
+    /// Returns the settings for the next metadata image. Reuses the cached settings of unaffected
+    /// topics.
     ///
-    /// Sets `changed.configs` if any setting may differ, which other records than configs can cause.
+    /// Sets `changed.configs` if any setting may differ. Other metadata than configs can cause that
+    /// too, such as a new internal topic.
     pub(crate) fn next(&self, image: Arc<Image>, changed: &mut Changed) -> Self {
         let broker = &self.broker;
         let topics = changed_topics(&self.image, &image);
@@ -216,7 +222,8 @@ impl Settings {
     }
 }
 
-/// Compares all that [`TopicSettings::resolve`] reads from an image; see [`Settings::changed_topics`].
+/// Returns the topics whose configs differ between two images, or `None` if any topic may be
+/// affected. It must compare everything that [`TopicSettings::resolve`] reads from an image.
 fn changed_topics<'a>(a: &'a Image, b: &'a Image) -> Option<Vec<&'a str>> {
     if (a.restored, &a.internal_topics) != (b.restored, &b.internal_topics)
         || !a.broker_files().eq(b.broker_files())
@@ -234,10 +241,11 @@ fn changed_topics<'a>(a: &'a Image, b: &'a Image) -> Option<Vec<&'a str>> {
     Some(topics)
 }
 
-/// Logs each of this broker's configs that other nodes have begun to overrule (guarantee
-/// `described-config-is-enforced`).
+/// Logs a warning for each of this broker's static configs that is newly overridden by a
+/// cluster-wide value or by another node's safer value (guarantee `described-config-is-enforced`).
 fn warn_of_conflicts(broker: &BrokerConfig, before: &Image, image: &Image) {
-    // The declaration may end a conflict.
+    // Report nothing until the image has this process's static config. A conflict with the config
+    // of the previous process may no longer exist.
     let conflicts =
         |image: &Image| match image.configs_of(&ConfigResource::BrokerFile(broker.broker_id)) {
             Some(file) if *file == broker.declared_configs => {
@@ -268,7 +276,8 @@ fn warn_of_invalid_values(before: &Image, image: &Image) {
         };
         let known = before.configs_of(resource);
         for (name, value) in image.configs_of(resource).into_iter().flatten() {
-            // The values that guard records are short, and a long list takes long to check.
+            // Skip long values, such as lists of throttled replicas. They are slow to validate, and
+            // the configs that protect against data loss all have short values.
             if value.len() <= 256
                 && known.and_then(|known| known.get(name)) != Some(value)
                 && key_of(name).is_some_and(|key| !key.is_well_formed(value.trim()))

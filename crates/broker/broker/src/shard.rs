@@ -1,9 +1,9 @@
 //! A shard: an event loop that exclusively owns a set of partitions.
 //!
 //! Each round drains the whole mailbox, so that many small appends share one write and one flush.
-//! Partition state needs no locks. Reads, flushes and changes of directories run on thread pools, and
-//! the shard blocks only for its mailbox and for writes. With several disks, a shard writes to only one
-//! of them (`handover.rs`).
+//! Partition state needs no locks. Reads, flushes and changes of directories run on thread pools,
+//! and the shard blocks only for its mailbox and for writes. With several disks, a shard writes to
+//! only one of them (`handover.rs`).
 
 mod assignment;
 mod cleaning;
@@ -58,14 +58,16 @@ const PARK_MS: u64 = 1_000;
 /// Maximum number of subscriptions waiting for metadata. Further ones are rejected.
 const PARKED_MAX: usize = 65_536;
 
-/// Where the directory of a log that is not open is, or would be.
+/// The topic name and disk that locate the directory of a log that is not open. The directory may
+/// not exist.
 #[derive(Clone)]
 struct Location {
     topic: Arc<str>,
     disk: Arc<Disk>,
 }
 
-/// The partitions that have received input in this round, and must publish their changes at its end.
+/// The partitions that have received input in this round, and must publish their changes at its
+/// end.
 #[derive(Default)]
 struct Touched(Vec<PartitionId>);
 
@@ -77,7 +79,8 @@ impl Touched {
     }
 }
 
-/// The owner of a set of partitions. [`Slots`] has the state of each.
+/// An event loop that exclusively owns a set of partitions. `slots` holds the state of each
+/// partition.
 pub(crate) struct Shard {
     number: usize,
     siblings: Arc<Siblings>,
@@ -150,7 +153,8 @@ impl Shard {
         if end.is_some() {
             return end;
         }
-        // The followers can write while this round ends.
+        // Send the new batches now, so that the followers write them while this shard finishes the
+        // round.
         self.env.outgoing.send(&self.env.peers.fetchers);
         if now.at >= self.next_tick {
             self.tick(now);
@@ -162,8 +166,8 @@ impl Shard {
         None
     }
 
-    /// Runs a round for acknowledgements alone. It makes no call to the disk, which the simulator
-    /// checks, so a network thread may run it (ADR 69).
+    /// Runs a round that handles only follower acknowledgements. Such a round does no disk I/O,
+    /// which the simulator checks, so a network thread may run it (ADR 69).
     pub(crate) fn count_acks(&mut self, acks: QueuedAcks) -> NextTimer {
         let now = self.now();
         let next_tick = self.next_tick;
@@ -195,8 +199,9 @@ impl Shard {
     fn round(&mut self, now: Now, mut batch: Batch) -> Option<End> {
         self.postpone_frames(now, &mut batch.inputs);
         if self.member != Member::Home {
-            // If this round hangs, the other disks need the credit (guarantee
-            // `disk-failure-isolation`).
+            // Return the frames' flow-control credit before writing them. The stream is shared with
+            // the shards of other disks, which would run out of credit if this disk hangs
+            // (guarantee `disk-failure-isolation`).
             batch.inputs.iter_mut().for_each(Input::release_credit);
         }
         for input in batch.inputs {
@@ -278,7 +283,8 @@ impl Shard {
         });
     }
 
-    /// Calls `handle` on all partitions, and marks those for which it returns true as touched.
+    /// Calls `handle` on all hosted partitions, and marks for end-of-round processing each
+    /// partition for which it returns true.
     fn offer_to_all(&mut self, mut handle: impl FnMut(&mut Partition, &Env) -> bool) {
         for (id, partition) in self.slots.all_hosted_mut() {
             self.env.mailbox.count_visit();
@@ -466,7 +472,8 @@ impl Shard {
         }
     }
 
-    /// Calls `finish` on each partition that had input, and sends what they have for other brokers.
+    /// Calls `finish` on each partition that had input in this round, then sends the queued
+    /// replication messages.
     fn finish_round(
         &mut self,
         now: Now,

@@ -1,8 +1,8 @@
-//! Ends the delay of deleted topics, and checks their logs for an undelete (guarantee
-//! `complete-undelete`).
+//! Purges soft-deleted topics when their undelete period ends, and checks their logs for an
+//! undelete (guarantee `complete-undelete`).
 //!
-//! Any broker asks the controller to purge a topic when its own timer runs out or its disk is nearly
-//! full. Files are removed only once the metadata shows that purge.
+//! Any broker asks the controller to purge a topic when its own timer runs out or its disk is
+//! nearly full. Files are removed only once the metadata shows that purge.
 
 use std::{
     cmp::Reverse,
@@ -26,13 +26,15 @@ use crate::{
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const PURGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Writes stay blocked until the next space check, also when enough has been freed. So blocked writes
-/// justify a purge only once nothing has been freed for this long.
+/// How long writes must stay blocked, with no space freed, before a soft-deleted topic is purged
+/// early. The delay is needed because writes stay blocked until the next space check, even if
+/// enough space has just been freed.
 const BLOCKED_MS: u64 = 2_000;
-/// How often a check looks whether the shards have closed the deleted topic's logs.
+/// How often the check for an undelete polls whether the shards have closed the deleted topic's
+/// logs.
 const CLOSE_POLL: Duration = Duration::from_millis(20);
 
-/// The sum of this broker's retained logs of one topic.
+/// The total size and the shortest retention of one topic's soft-deleted logs on a disk.
 struct LocalLogs {
     size_bytes: u64,
     keep_ms_max: u64,
@@ -46,7 +48,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let mut pressure = Pressure::default();
     while !disk.is_dropped.load(Ordering::SeqCst) {
         shared.clock.tick(INTERVAL).await;
-        // Before that, the image may lack the topics of the logs on disk.
+        // Until the broker is running, its image may lack topics whose logs are on disk.
         if handle.state() != BrokerState::Running {
             continue;
         }
@@ -164,8 +166,9 @@ async fn measure(disk: &Disk) -> Measurement {
         if !is_blocked && !lacks_space() {
             return Measurement::default();
         }
-        // Segments that retention has deleted go first, because nobody can get them back. Another
-        // task may have just freed them, so measure again even if there were none.
+        // Empty the trash before purging a topic, because segments that retention has deleted
+        // cannot be restored anyway. Another task may have just emptied it, so measure again in any
+        // case.
         let has_freed = trash.empty();
         Measurement {
             lacks_space: lacks_space(),
@@ -186,7 +189,7 @@ fn largest(image: &Image, local: &BTreeMap<TopicId, LocalLogs>) -> Option<Deleti
     Some(topic.deletion)
 }
 
-/// Disposes of the retained logs that no undelete can use any more.
+/// Deletes the soft-deleted logs that no undelete can use any more, or keeps them as strays.
 fn remove_ended(disk: usize, log_dir: &LogDir, shared: &Shared) -> Result<(), LogDirError> {
     let ids: Vec<PartitionId> = log_dir.with_soft_deleted(|logs| logs.keys().copied().collect());
     let image = shared.image.load_full();
@@ -208,9 +211,9 @@ fn remove_ended(disk: usize, log_dir: &LogDir, shared: &Shared) -> Result<(), Lo
     Ok(())
 }
 
-/// Returns `None` for a log that is still retained, or that its shard is about to restore
-/// (guarantee `no-unrequested-deletion`). With `is_elsewhere`, the partition is open on another
-/// disk.
+/// Decides what to do with a soft-deleted log. Returns `None` to leave it, because its topic can
+/// still be undeleted or its shard is about to restore it (guarantee `no-unrequested-deletion`).
+/// `is_elsewhere` is set if the partition is open on another disk.
 fn disposal(
     image: &Image,
     id: PartitionId,
@@ -221,7 +224,8 @@ fn disposal(
         .partition(id)
         .is_some_and(|record| record.replicas().contains(&broker_id));
     if is_assigned && is_elsewhere {
-        // It was undeleted without this disk. A later undelete must not find this outdated log.
+        // The topic was undeleted while this disk was absent. Keep this outdated log as a stray, so
+        // that a later undelete cannot use it.
         Some(Disposal::KeepAsStray)
     } else if is_assigned || image.soft_deleted_topics.contains_key(&id.topic_id) {
         None
@@ -235,8 +239,9 @@ fn disposal(
 }
 
 impl BrokerHandle {
-    /// Checks this broker's logs of a deleted topic. Returns `None` if the topic is not retained, or
-    /// if the broker is not running or has not closed the logs by the deadline.
+    /// Returns which of this broker's logs of a soft-deleted topic are intact. Returns `None` if
+    /// the topic is not soft-deleted, or if the broker is not running or has not closed the logs by
+    /// the deadline.
     pub async fn intact_logs(&self, deletion: Deletion, deadline: Instant) -> Option<IntactLogs> {
         let shared = &self.shared;
         let broker_epoch = self.broker_epoch()?;
@@ -269,7 +274,8 @@ impl BrokerHandle {
                     for log_dir in log_dirs() {
                         intact.extend(check_logs(log_dir, &name, &ids)?);
                     }
-                    // Nothing shows which of two retained logs is the current one.
+                    // If two disks have a soft-deleted log of one partition, it is unknown which is
+                    // current. So neither counts as intact.
                     for id in &ids {
                         let holders = log_dirs().filter(|log_dir| {
                             log_dir.with_soft_deleted(|logs| logs.contains_key(id))
@@ -295,8 +301,8 @@ impl BrokerHandle {
     }
 }
 
-/// Returns the partitions whose retained log is intact, or `None` while a shard has yet to set one
-/// aside.
+/// Returns the partitions whose soft-deleted log is intact, or `None` while a shard has yet to
+/// rename one of the directories to its soft-deleted name.
 fn check_logs(
     log_dir: &LogDir,
     topic: &str,
@@ -320,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocked_writes_cause_a_purge_only_if_they_stay_blocked_without_relief() {
+    fn blocked_writes_cause_an_early_purge_only_if_no_space_is_freed_for_a_while() {
         let mut pressure = Pressure::default();
         let mut check = |lacks_space, is_blocked, ms| {
             let found = Measurement {

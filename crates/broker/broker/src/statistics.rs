@@ -65,7 +65,8 @@ impl BrokerHandle {
                 .map(|handle| handle.view.load());
             match view.filter(|view| (view.first_offset()..view.log_start_offset).contains(&offset))
             {
-                // A download that this begins serves the next sample.
+                // Do not wait for the bucket. If the chunk is not cached, this starts its download,
+                // and the next lag sample finds it.
                 Some(view) => {
                     let found = self.timestamp_in_bucket(id, &view, offset).now_or_never();
                     in_bucket.extend(

@@ -21,8 +21,8 @@ pub enum StrayError {
     ShuttingDown,
 }
 
-/// Purges the truncated records that their topic's retention would have deleted by now. The other
-/// kinds of strays stay until an operator decides.
+/// Periodically purges the strays of truncated records once their topic's retention would have
+/// deleted them. Strays of other kinds stay until an operator imports or purges them.
 pub(crate) async fn expire(broker: BrokerHandle) {
     let shared = &broker.shared;
     let interval_ms = shared.config.server.storage.log_retention_check_interval_ms;
@@ -31,7 +31,7 @@ pub(crate) async fn expire(broker: BrokerHandle) {
             .clock
             .sleep(Duration::from_millis(interval_ms.max(1_000)))
             .await;
-        // The topic's retention may have been raised meanwhile.
+        // Purge only with current metadata, because the topic's retention may have been raised.
         let is_current = broker.is_ready() && broker.staleness().is_none();
         if is_current
             && shared.any_disk(|disk| disk.log_dir.stray_count_of(StrayKind::Truncated) > 0)

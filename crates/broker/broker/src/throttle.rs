@@ -3,8 +3,9 @@
 //! Leaders push records, so they enforce both sides of a throttle. A follower's rate is divided
 //! equally among the brokers that lead its throttled, out-of-sync replicas.
 //!
-//! The replicas that the balancer adds have only a rate of their own, on both sides: a topic's owner
-//! could otherwise hold them up. What is appended meanwhile is not counted, so that a move always ends.
+//! Replicas that the balancer adds are limited only by the balancer's own rate, on both sides.
+//! Topic configs do not apply, because a topic's owner could use them to stall a move. Bytes
+//! appended during such a move do not count against the rate, so that the move always finishes.
 //!
 //! # Invariant
 //! Traffic to a member of the ISR is neither delayed nor counted (guarantee `tenant-fairness`).
@@ -29,7 +30,8 @@ const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
 /// How often a throttled session is retried. Larger bursts delay the syncs of producers.
 pub(crate) const RETRY_MS: u64 = 25;
-/// The allowance covers a few late retries.
+/// A throttled follower may burst by four retry intervals, so that late retries do not lower its
+/// rate.
 const BURST: Burst = Burst {
     initial: Duration::from_millis(4 * RETRY_MS),
     sustained: Duration::from_millis(4 * RETRY_MS),
@@ -65,7 +67,7 @@ enum Origin {
 struct Growth {
     /// The size of the log at the last read.
     log_bytes: Option<usize>,
-    /// The appended bytes that no read has been exempted for yet.
+    /// The bytes appended to the log that may still be sent without counting against the rate.
     credit: f64,
 }
 
@@ -122,8 +124,8 @@ impl ReplicationThrottle {
         }
     }
 
-    /// Requests permission to read up to `bytes` of a log of `log_bytes`, for a follower outside the
-    /// ISR.
+    /// Requests permission to read up to `bytes` of a log of `log_bytes`, for a follower outside
+    /// the ISR.
     pub(crate) fn reserve(
         &self,
         replica: FollowerReplica,
@@ -261,8 +263,9 @@ fn balancer_limits(
     own.into_iter().map(limits).collect()
 }
 
-/// Returns whether a partition accepts no writes, and most of its replicas have failed. Its owner
-/// can bring about the first with `min.insync.replicas`, but not the second.
+/// Returns whether a partition is below `min.insync.replicas` and most of its replicas have failed,
+/// in which case its repair is not throttled. Both are required, because a topic's owner can cause
+/// the first condition by raising `min.insync.replicas`.
 fn is_emergency(image: &Image, topic: &str, record: &PartitionRecord) -> bool {
     let has_failed = |id: &&BrokerId| image.is_replica_offline(**id) || record.is_offline_on(**id);
     let replicas = record.original_replicas();
@@ -282,7 +285,7 @@ pub(crate) fn rate(image: &Image, broker: BrokerId, key: &str) -> Option<usize> 
     value.trim().parse().ok()
 }
 
-/// The end of a replica stream that a throttle names.
+/// Whether a throttle applies to the leader or the follower of a replica stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
     Leader,

@@ -56,7 +56,7 @@ pub(crate) struct View {
     pub(crate) has_lost_records: bool,
     pub(crate) transactions: TransactionView,
     pub(crate) read_replicas: ReadReplicas,
-    /// Set if the partition has a remote log, or is to get one.
+    /// The partition's log in the bucket. Set if it has records there or uploads them.
     pub(crate) remote: Option<Arc<RemoteState>>,
 }
 
@@ -65,7 +65,8 @@ pub(crate) struct View {
 pub struct RemoteState {
     pub log: RemoteLog,
     pub verification: Verification,
-    /// The log start offset that retention asks for, as far as the leader's local log shows.
+    /// The log start offset that the leader requests for retention, based on its local log. It
+    /// takes effect once the controller commits it.
     pub expired: Offset,
 }
 
@@ -74,10 +75,12 @@ pub struct RemoteState {
 pub enum Verification {
     #[default]
     Done,
-    /// It serves clients meanwhile, because its own log goes further than the bucket.
+    /// The comparison is not done yet. The leader serves clients meanwhile, because its own log
+    /// ends beyond the bucket's.
     Pending,
-    /// It serves no client, because the bucket may have later records, or transactions to end
-    /// (guarantee `upload-before-delete`).
+    /// The comparison is not done yet, and the leader serves no clients, because the bucket may
+    /// have later records or open transactions that must be ended (guarantee
+    /// `upload-before-delete`).
     Blocking,
 }
 
@@ -105,7 +108,8 @@ impl RemoteState {
 pub(crate) struct ReadReplicas {
     /// The first offset that this replica serves as a follower, if it does.
     pub(crate) serves_from: Option<Offset>,
-    /// The same for each follower. Set only on a leader with a replica selector.
+    /// The followers that offer to serve consumers, each with its first offset. Set only on a
+    /// leader with a replica selector.
     pub(crate) offers: Option<Arc<[(BrokerId, Offset)]>>,
 }
 
@@ -288,11 +292,11 @@ pub(crate) struct PartitionHandle {
     disk: AtomicUsize,
     pub(crate) topic_metrics: Arc<TopicMetrics>,
     pub(crate) view: PublishedView,
-    /// Whether the replica is in its disk's list of moved high watermarks.
+    /// Whether the replica is already in its disk's list of high watermarks to persist.
     pub(crate) is_high_watermark_unsaved: AtomicBool,
     /// The number of producers in the log, which the shard updates about once a second.
     pub(crate) producer_count: AtomicUsize,
-    /// The same for its segments.
+    /// The number of segments in the log, which the shard updates about once a second.
     pub(crate) segment_count: AtomicUsize,
     /// The monotonic time until which a follower keeps its page cache, because it has consumers.
     pub(crate) keep_cache_until_ms: AtomicU64,
@@ -378,7 +382,7 @@ impl PartitionHandle {
     }
 }
 
-/// What the limits on all logs count.
+/// The numbers of producers and segments, which are limited across all logs of a broker.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct LogCounts {
     pub(crate) producers: usize,
@@ -404,7 +408,8 @@ impl LogTotals {
     }
 }
 
-/// The keys come from the controller, so a fast hash is safe.
+/// The local replicas by id. Topic ids are chosen by the controller and not by clients, so a fast
+/// hash without protection against collision attacks is safe.
 type Handles = HashMap<PartitionId, Arc<PartitionHandle>, foldhash::quality::RandomState>;
 
 #[derive(Default)]
@@ -485,7 +490,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_busy_partition_does_not_fill_the_list_of_a_quiet_one() {
+    async fn wakeups_by_a_busy_partition_do_not_duplicate_a_fetch_in_an_idle_partitions_waiter_list()
+     {
         let busy = handle(0);
         let quiet = handle(1);
         let waiter = Arc::new(Waiter::new(2));

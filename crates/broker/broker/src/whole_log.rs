@@ -16,13 +16,14 @@ use crate::{
     view::View,
 };
 
-/// How long a request waits for the bucket. Its downloads go on, so a retry finds them.
+/// How long a request waits for the bucket. Downloads continue after the timeout, so that a retry
+/// finds them cached.
 const BUCKET_WAIT: Duration = Duration::from_secs(2);
 const READ_BYTES: usize = 1 << 20;
 
 impl BrokerHandle {
-    /// Returns about 1 MiB of the first batches that end within `offsets`, from either tier. The result
-    /// is empty if there are none.
+    /// Returns about 1 MiB of the first batches that end within `offsets`, from either tier. The
+    /// result is empty if there are none.
     ///
     /// # Errors
     /// This broker is not the leader in `leader_epoch`, or the records cannot be read now.
@@ -64,8 +65,8 @@ impl BrokerHandle {
         }
     }
 
-    /// Returns enough of the leader epochs to tell where `epoch` ends, or `None` if that needs the bucket
-    /// and it cannot be read.
+    /// Returns a leader epoch history that is long enough to find the end offset of `epoch`.
+    /// Returns `None` if that needs the history in the bucket, and the bucket cannot be read.
     pub(crate) async fn epochs_since(
         &self,
         id: PartitionId,
@@ -76,13 +77,15 @@ impl BrokerHandle {
         let Some((bucket, log, tenant)) = source.flatten() else {
             return Some(Arc::clone(&view.epochs));
         };
-        let (clock, manifest) = (self.clock(), Box::pin(bucket.manifest(id, &log, &tenant)));
+        let clock = self.clock();
+        let manifest = Box::pin(bucket.manifest(id, &log, &tenant));
         let manifest = match clock
             .timeout_at(clock.instant() + BUCKET_WAIT, manifest)
             .await
             .ok()?
         {
-            // Those records are lost, which the health check reports. The local ones must stay readable.
+            // Without its manifest, the records in the bucket are lost, which the health check
+            // reports. Continue with the local epochs, so that local records stay readable.
             Err(BucketError::Missing(_) | BucketError::Corrupt { .. }) => Arc::default(),
             manifest => manifest.ok()?,
         };
@@ -98,7 +101,8 @@ impl BrokerHandle {
         )
     }
 
-    /// Corrects the responses for readers whose last fetched epoch ends below the local log (KIP-320).
+    /// Checks for divergence (KIP-320) where the client's last fetched epoch ends below the local
+    /// log, which needs the epoch history in the bucket. Updates the responses accordingly.
     pub(crate) async fn find_divergence_in_bucket(
         &self,
         request: &FetchRequest,

@@ -1,17 +1,21 @@
 //! Limits the bytes that are in flight towards a disk (ADR 66).
 //!
-//! The page cache takes writes much faster than a disk. Without a limit, each flush of an overloaded
-//! disk would be larger than the one before, and hold up all other syncs for seconds.
+//! The page cache takes writes much faster than a disk. Without a limit, each flush of an
+//! overloaded disk would be larger than the one before, and hold up all other syncs for seconds.
 
 /// How long the bytes of one window should take to become durable.
 const TARGET_MS: u64 = 250;
-/// By default a window grows to at most this multiple of its minimum. A disk can lose its burst rate at any moment.
+/// By default a window grows to at most this multiple of its minimum size. The cap is needed
+/// because a cloud disk can drop from its burst rate to its base rate at any moment.
 const GROWTH_MAX: usize = 16;
-/// The time of more bytes than this multiple of the smallest window may be due to the bandwidth.
+/// A slow flush counts as evidence of high latency only if it had at most this multiple of the
+/// minimum window in flight. With more bytes, low bandwidth may be the cause.
 const FEW_BYTES_FACTOR: usize = 4;
-/// Fewer slow measurements of the smallest window may still be due to the queue of a larger one.
+/// The number of slow flushes at the minimum window after which the latency target is raised. The
+/// first few may only be slow because they queued behind the writes of a larger window.
 const SLOW_AT_MIN_MAX: u64 = 4;
-/// A faster flush may have found its bytes written by the one before it, so it proves little.
+/// A flush faster than this does not show the disk's bandwidth, because the previous flush may
+/// already have written its bytes.
 const MEASURABLE_MS: u64 = 10;
 
 /// A congestion window: it grows while it is used and the disk keeps up, and shrinks otherwise.
@@ -19,10 +23,11 @@ pub(crate) struct Window {
     bytes: usize,
     bytes_min: usize,
     bytes_max: usize,
-    /// More than [`TARGET_MS`] if even the smallest window takes longer. The delay then is the latency
-    /// of the disk or the link, which a small window would only turn into a low rate.
+    /// The time in which one window should become durable. It exceeds [`TARGET_MS`] if even the
+    /// minimum window takes longer. The delay is then the latency of the disk or the network, and
+    /// shrinking the window would only lower the throughput.
     target_ms: u64,
-    /// The measurements in a row in which it did.
+    /// The number of slow measurements at the minimum window since the last fast one.
     slow_at_min: u64,
 }
 
@@ -51,7 +56,8 @@ impl Window {
         self.bytes
     }
 
-    /// Records that `in_flight` bytes were not durable yet, and that the oldest took `took_ms` to become so.
+    /// Adjusts the window to a measurement: `in_flight` bytes were not durable yet, and the oldest
+    /// of them took `took_ms` to become durable.
     pub(crate) fn on_durable(&mut self, in_flight: usize, took_ms: u64) {
         if took_ms < MEASURABLE_MS {
             let used = in_flight.min(self.bytes);
@@ -70,7 +76,8 @@ impl Window {
         self.bytes = bytes.clamp(self.bytes_min, self.bytes_max);
     }
 
-    /// Records that the bytes had to queue for the disk, so that their time says nothing about its latency.
+    /// Halves the window because a flush had to queue for the disk. The duration of such a flush is
+    /// not measured, since it says nothing about the disk's latency.
     pub(crate) fn on_congestion(&mut self) {
         self.bytes = (self.bytes / 2).max(self.bytes_min);
     }
@@ -108,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn it_follows_the_bandwidth_of_the_disk_but_not_its_latency() {
+    fn the_window_adapts_to_the_disks_bandwidth_but_does_not_shrink_for_its_latency() {
         let mut window = Window::new(1_000);
         window.on_durable(10, 1);
         assert_eq!(window.bytes, 2_000, "an unused window does not grow");
@@ -125,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_queue_of_a_burst_is_not_taken_for_latency() {
+    fn queueing_after_a_burst_is_not_mistaken_for_disk_latency() {
         let mut window = Window::new(1_000);
         for in_flight in (4_000..16_000).step_by(1_000) {
             window.on_durable(in_flight, in_flight as u64 / 5);

@@ -1,7 +1,8 @@
 //! Thread pools for blocking disk work such as fsync and file reads.
 //!
 //! The job queue is unbounded and submitting never blocks, because submitters limit themselves: one
-//! flush per log, one read per follower session and one job per fetch. Tenants share the threads equally.
+//! flush per log, one read per follower session and one job per fetch. Tenants share the threads
+//! equally.
 //!
 //! A panic in a job started with [`WorkerPool::run`] is caught and returned as `None`, so that data
 //! which crashes a reader cannot take down one broker after another (guarantee
@@ -53,7 +54,8 @@ impl WorkerPool {
         WorkerPool::start_with(name, threads, || {})
     }
 
-    /// Starts one thread more than a tenant may use, for jobs that a tenant can make long.
+    /// Starts `threads + 1` threads, of which one tenant may use `threads`. A tenant with slow jobs
+    /// thus cannot occupy the whole pool.
     pub(crate) fn start_with_spare(name: &str, threads: usize) -> std::io::Result<WorkerPool> {
         let pool = WorkerPool::start(name, threads + 1)?;
         pool.inner.queue.lock().jobs.running_max = threads.max(1);
@@ -114,17 +116,18 @@ impl WorkerPool {
         self.inner.queue.lock().inline = true;
     }
 
-    /// Queues a job of the broker's own, or drops it if the pool is closed.
+    /// Queues a job that belongs to no tenant, or drops it if the pool is closed.
     pub(crate) fn submit(&self, job: impl FnOnce() + Send + 'static) {
         self.inner.submit(None, job);
     }
 
-    /// Like [`WorkerPool::submit`], in the turn of `tenant`.
+    /// Like [`WorkerPool::submit`], but the job counts against the fair share of `tenant`.
     pub(crate) fn submit_for(&self, tenant: Option<&Tenant>, job: impl FnOnce() + Send + 'static) {
         self.inner.submit(tenant, job);
     }
 
-    /// Calls `work` for all items in parallel, as `for_each` does, and returns the results in order.
+    /// Calls `work` for all items in parallel, as `for_each` does, and returns the results in
+    /// order.
     pub(crate) fn map<T: Send + 'static, R: Send + 'static>(
         &self,
         tenant: Option<&Tenant>,
@@ -175,8 +178,8 @@ impl WorkerPool {
         self.run_for(None, job).await
     }
 
-    /// Like [`WorkerPool::run`], in the turn of `tenant`. If a tenant's job has not begun when this
-    /// future is dropped, it is dropped too, with all that it holds.
+    /// Like [`WorkerPool::run`], but the job counts against the fair share of `tenant`. If this
+    /// future is dropped before a tenant's job has begun, the job and its memory are dropped too.
     pub(crate) async fn run_for<T: Send + 'static>(
         &self,
         tenant: Option<&Tenant>,
@@ -207,7 +210,8 @@ impl WorkerPool {
     pub(crate) fn close(&self) {
         self.inner.queue.lock().closed = true;
         self.inner.wake.notify_all();
-        // A running job may need this lock.
+        // Take the threads out of the lock before joining them, because a running job may need the
+        // lock.
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             let _ = thread.join();
@@ -326,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_running_pool_grows() {
+    fn a_manual_or_closed_pool_gets_no_new_threads() {
         let size_after = |pool: &WorkerPool, count| {
             pool.grow_in_background("test", count).unwrap();
             pool.threads.lock().len()

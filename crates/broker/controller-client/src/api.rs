@@ -1,4 +1,5 @@
-//! The link's configuration, its callbacks into the broker, and the values that it returns.
+//! The controller client's configuration, its callbacks into the broker, and the values that it
+//! returns.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -26,7 +27,7 @@ pub struct ControllerClientConfig {
     /// The value of `broker.session.timeout.ms`.
     pub session_timeout_ms: u64,
     pub connectors: Connectors,
-    /// Receives the events that metadata updates show.
+    /// Receives the cluster events that are derived from metadata updates.
     pub events: ottla_events::Events,
 }
 
@@ -58,7 +59,8 @@ impl Connectors {
     }
 }
 
-/// Callbacks from the controller link into its broker. They must not block or call the link.
+/// Callbacks from the controller client into its broker. They must not block or call back into the
+/// client.
 pub trait Host: Send + Sync + 'static {
     /// Delivers a metadata image. The first image of each registration has `changed.all` set.
     fn on_image(&self, image: Arc<Image>, changed: Changed);
@@ -69,7 +71,7 @@ pub trait Host: Send + Sync + 'static {
     /// Reads the node's monotonic clock and its wall clock.
     fn clocks(&self) -> (MonotonicMs, WallClockMs);
 
-    /// Reads the gauges of the broker's disks, shards and links.
+    /// Reads the probe results of the broker's disks, shards and network links.
     fn probes(&self) -> Probes;
 
     /// Persists a new broker epoch in the log directory (guarantee `stale-disks-detected`).
@@ -100,7 +102,7 @@ pub struct SessionState {
     pub term: u64,
 }
 
-/// Counters of the controller link since the process started.
+/// Counters of the controller client since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ControllerClientStats {
     pub registrations: u64,
@@ -134,8 +136,8 @@ pub struct QuorumReplica {
     pub last_answer_ms_ago: Option<u64>,
     /// The controller's listener; `None` for a broker.
     pub address: Option<ControllerAddress>,
-    /// The round trip from this controller to each other voter. `None` if that is unknown or outdated,
-    /// and for an observer.
+    /// The round-trip time from this controller to each other voter. `None` if it is unknown or
+    /// outdated, and for an observer.
     pub links: Option<BTreeMap<BrokerId, Reading>>,
     /// Whether the controller's node also has the broker role; false without `links`.
     pub has_broker: bool,

@@ -1,6 +1,7 @@
-//! The state of the controller link. Nothing in this file does I/O.
+//! The state of the controller client. Nothing in this file does I/O.
 //!
-//! In production the tasks in the submodules drive this state; the simulator calls the same methods.
+//! In production the tasks in the submodules drive this state; the simulator calls the same
+//! methods.
 
 mod clock;
 mod session;
@@ -53,7 +54,7 @@ pub struct ControllerClient {
 struct Inner {
     config: ControllerClientConfig,
     host: Box<dyn Host>,
-    /// The runtime of the link's thread, once that is started.
+    /// The runtime of the controller client's thread, once that thread is started.
     runtime: OnceLock<tokio::runtime::Handle>,
     /// The simulator's replacement for sending commands over gRPC.
     transport: OnceLock<Box<dyn thread::Transport>>,
@@ -82,7 +83,8 @@ struct Inner {
     stats: Mutex<ControllerClientStats>,
 }
 
-/// The gate that withholds metadata from the partitions until they may act on it.
+/// Withholds metadata from the partitions until the logs are recovered and the image includes the
+/// broker's current registration.
 #[derive(Default)]
 struct Feed {
     logs_recovered: bool,
@@ -100,7 +102,7 @@ struct Status {
 }
 
 impl ControllerClient {
-    /// Creates an unregistered link with an empty image. It does no I/O before
+    /// Creates an unregistered client with an empty image. It does no I/O before
     /// [`ControllerClient::start`].
     pub fn new(config: ControllerClientConfig, host: impl Host) -> ControllerClient {
         let metadata = MetadataCache::default();
@@ -159,8 +161,8 @@ impl ControllerClient {
     }
 
     /// Registers again, naming replicas whose directory does not exist, so that the controller
-    /// prefers any other eligible replica (guarantee `stale-disks-detected`). `unwritten` are those
-    /// of them that never had a record. Does nothing if `missing` is empty.
+    /// prefers any other eligible replica (guarantee `stale-disks-detected`). `unwritten` is the
+    /// subset of `missing` that never had a record. Does nothing if `missing` is empty.
     pub fn reregister_without(&self, missing: &[PartitionId], unwritten: &[PartitionId]) {
         if !missing.is_empty() {
             self.inner.registration.report_missing(missing, unwritten);
@@ -168,8 +170,8 @@ impl ControllerClient {
         }
     }
 
-    /// Leaves a failed directory out of later registrations, unless it is the last one. With `now`,
-    /// registers again without it.
+    /// Omits a failed log directory from later registrations, unless it is the broker's last
+    /// directory. If `now` is set, the broker registers again immediately.
     pub fn drop_directory(&self, directory: Uuid, now: bool) {
         self.inner.registration.drop_directory(directory, now);
         self.inner.heartbeat_due.notify_one();
@@ -228,7 +230,8 @@ impl ControllerClient {
         ended
     }
 
-    /// Returns a receiver that holds the reason once the quorum has permanently rejected the broker.
+    /// Returns a receiver that holds the reason once the quorum has permanently rejected the
+    /// broker.
     pub fn rejection(&self) -> watch::Receiver<Option<String>> {
         self.inner.rejection.subscribe()
     }

@@ -18,7 +18,7 @@ use ottla_rpc::{
 use ottla_types::{BrokerId, Levels, UnsupportedLevel};
 
 const RETRY: Duration = Duration::from_millis(25);
-/// The least timeout for the response of a controller.
+/// The minimum timeout for a controller's response.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the controllers would reject a broker.
@@ -64,7 +64,8 @@ pub async fn check_cluster(
         } else {
             let level = convert::level(reply.finalized_level);
             verdict = supported.check(level).map_err(ClusterMismatch::from);
-            // A lower level may come from a controller that is still catching up.
+            // A feature level below the supported range may come from a controller that is still
+            // catching up, so wait for the other controllers in that case.
             if level >= supported.min {
                 break;
             }

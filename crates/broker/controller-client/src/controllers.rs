@@ -41,11 +41,11 @@ const BACKOFF_MAX: Duration = Duration::from_millis(50);
 const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// The timeout of one attempt, including the wait for the quorum to commit.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The least timeout of TCP.
+/// The minimum timeout for establishing a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long other controllers are preferred after a connection to one has failed.
 const UNREACHABLE_PERIOD: Duration = Duration::from_millis(500);
-/// How often the names of controllers without a kept address are looked up.
+/// How often the host names of controllers without a cached IP address are resolved.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 /// The gRPC message limit, which must fit a full metadata image.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
@@ -128,7 +128,7 @@ impl Controllers {
         known_controllers(&self.config.controllers, &self.metadata.load())
     }
 
-    /// Keeps an address for every controller, because any may become active while the name server is
+    /// Keeps a resolved IP address for every controller, because any may become active while DNS is
     /// down. Runs until it is dropped.
     pub(crate) async fn resolve_all(&self) {
         loop {
@@ -208,9 +208,10 @@ impl Controllers {
         result.inspect_err(|error| self.on_failure(address, error))
     }
 
-    /// Like [`Controllers::call`], for a call that is repeated until it succeeds and is safe to abandon.
-    /// Its timeout is at least `min`, begins after the connection is made, and follows the path. It
-    /// ends early if another controller becomes active, so a long timeout delays no failover.
+    /// Like [`Controllers::call`], for a call that is repeated until it succeeds and is safe to
+    /// abandon. Its timeout starts once the connection is made, is at least `min`, and adapts to
+    /// the network's latency. The call ends early if another controller becomes active, so a long
+    /// timeout delays no failover.
     pub(crate) async fn open<T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         address: &str,
@@ -324,7 +325,8 @@ impl Controllers {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(u64, Outcome), ControllerError>> {
         Box::pin(async move {
-            // An older controller could not even decode the command to refuse it.
+            // Refuse a command above the cluster's feature level here, because an older controller
+            // could not even decode it.
             if let Err(error) = self.metadata.load().require_level(command.since()) {
                 return Ok((0, Outcome::Refused(error)));
             }
@@ -365,8 +367,8 @@ impl Controllers {
     }
 
     /// Applies the command at most once: retries only while it is certain that no attempt was
-    /// applied. Returns `None` on a timeout or an unknown outcome, and if another controller becomes
-    /// active during an attempt.
+    /// applied. Returns `None` on a timeout or an unknown outcome, and if another controller
+    /// becomes active during an attempt.
     pub(crate) async fn execute_once(
         &self,
         command: &Command,
@@ -473,7 +475,8 @@ impl Controllers {
 fn known_controllers(configured: &[Target], image: &Image) -> Vec<Target> {
     let quorum = &image.quorum;
     let mut known = configured.to_vec();
-    // A single bootstrap server is the only voter, whose own name for itself may be `localhost`.
+    // If the only configured address is that of the only voter, keep using it. The address that
+    // this voter advertises may be `localhost`.
     if matches!(configured, [(None, _)]) && quorum.voters.len() == 1 && quorum.removed.is_empty() {
         return known;
     }

@@ -1,8 +1,8 @@
-//! The link from a broker to the controller quorum: registration, heartbeats, metadata, commands.
+//! A broker's client for the controller quorum: registration, heartbeats, metadata and commands.
 //!
 //! [`ControllerClient`] holds the state and does no I/O until [`ControllerClient::start`] spawns
-//! its thread. The simulator never starts it and carries its messages instead. The link reaches the
-//! rest of the broker only through [`Host`].
+//! its thread. The simulator never starts that thread, and carries the messages itself. The client
+//! reaches the rest of the broker only through [`Host`].
 //!
 //! # Invariants
 //! * The metadata image never moves backwards (guarantee `consistent-metadata`).

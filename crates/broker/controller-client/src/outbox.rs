@@ -1,6 +1,7 @@
 //! Queues partition reports and batches them into controller commands, without I/O or a clock.
 //!
-//! Each [`Subject`] has at most one request in flight. Reports that arrive meanwhile share the next.
+//! Each [`Subject`] has at most one request in flight. Reports that arrive meanwhile share the
+//! next.
 //!
 //! # Invariants
 //! * An ISR proposal is sent at most once and gets exactly one result. Without a clear decision the
@@ -23,7 +24,8 @@ use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_tasks::AdaptiveTimeout;
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, PartitionId};
 
-/// The bounds of the timeout for the controller's response, and again for the image that includes it.
+/// The minimum timeout of a request. It applies once to the controller's response, and again to the
+/// arrival of the image that includes the result.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(8);
 /// The delay before log reports are resent after a failed request.
@@ -38,8 +40,8 @@ pub enum Report {
     /// The log end of a leaderless partition, so that the controller can elect the longest log
     /// (guarantee `leader-completeness`). It is resent until the controller responds.
     Log(LogReport),
-    /// A challenge to a leader, or its answer (guarantee `safe-truncation`). It is resent until the
-    /// controller responds.
+    /// A follower's request to compare logs with its leader, or the former leader's final log
+    /// offsets (guarantee `safe-truncation`). It is resent until the controller responds.
     Comparison(Comparison),
     /// The local replica is damaged (guarantee `corruption-detected`). Sent once; the partition
     /// repeats it until repaired.

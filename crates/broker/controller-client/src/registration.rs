@@ -1,9 +1,9 @@
 //! This broker's registration request and the broker epoch granted for it.
 //!
 //! # Invariant
-//! Both change under one lock, so an epoch never belongs to a superseded request. Otherwise a
-//! broker that found data loss could serve under a registration that did not report it (guarantee
-//! `leader-completeness`).
+//! The request and the broker epoch change under one lock, so an epoch never belongs to a
+//! superseded request. Otherwise a broker that found data loss could serve under a registration
+//! that did not report it (guarantee `leader-completeness`).
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -82,8 +82,9 @@ impl OwnRegistration {
         }
     }
 
-    /// Leaves one of several directories out of later requests. Supersedes a request in flight, whose
-    /// epoch that directory could not record, and with `now` also the current registration.
+    /// Omits a failed directory from later requests, unless it is the last directory. A request in
+    /// flight is superseded, because the failed directory could not record its epoch. If `now` is
+    /// set, the current registration also ends.
     pub(crate) fn drop_directory(&self, directory: Uuid, now: bool) {
         let mut request = self.registration.lock();
         let Some(registration) = request.as_mut() else {
@@ -117,7 +118,8 @@ impl OwnRegistration {
         let Some(registration) = request.as_mut() else {
             return false;
         };
-        // The next request must name what the directory holds, even if this one is superseded.
+        // Remember the epoch that the directory now holds, even if this request is superseded,
+        // because the next request must report it.
         if recorded.is_ok() {
             registration.directory_epoch.recorded = Some(broker_epoch);
             registration.directory_epochs.fill(Some(broker_epoch));
@@ -175,8 +177,9 @@ impl OwnRegistration {
     }
 }
 
-/// Returns the id of a process's next registration. Only the first is random, so that the simulator
-/// can repeat a run. The step is large and odd, which changes every field and repeats no id.
+/// Returns the incarnation id of a process's next registration. Only the first id is random, so
+/// that the simulator can repeat a run. Adding a large odd number changes all parts of the UUID and
+/// never repeats an id.
 fn next_incarnation(previous: Uuid) -> Uuid {
     const STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
     Uuid::from_u128(previous.as_u128().wrapping_add(STEP))

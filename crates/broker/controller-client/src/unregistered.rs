@@ -1,4 +1,5 @@
-//! A controller's own way to the quorum, for the administrative requests on its listener.
+//! A client with which a controller node forwards the admin requests on its listener to the active
+//! controller.
 
 use tokio::time::Instant;
 
@@ -15,7 +16,8 @@ use crate::{
 /// Calls the active controller as a broker does, but has no registration or subscription.
 pub struct UnregisteredClient {
     controllers: Controllers,
-    /// The owner publishes its controller's metadata here while requests may be running.
+    /// The metadata that this client uses. The owner must publish its controller's image here while
+    /// requests may be running.
     pub metadata: MetadataCache,
 }
 

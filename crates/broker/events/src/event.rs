@@ -1,4 +1,4 @@
-//! One entry of the history.
+//! One entry of the event history, and the limits on its size.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,9 +6,10 @@ use ottla_types::{EventKind as Kind, Severity};
 
 const TEXT_BYTES_MAX: usize = 1_024;
 const PRINCIPAL_BYTES_MAX: usize = 256;
-/// No valid name is longer, so ACLs are checked against the whole name.
+/// Maximum length of a topic or group name in an event. No valid name is longer, so the name that
+/// ACLs are checked against is never truncated.
 const NAME_BYTES_MAX: usize = 32_767;
-/// What an event takes without its text, in memory or as a line of the file.
+/// The size of an event without its text, in memory or as a line of the file.
 const FIXED_BYTES: usize = 320;
 
 /// The resource on which a reader needs DESCRIBE.
@@ -19,7 +20,8 @@ pub enum Subject {
     Cluster,
     Topic(String),
     Group(String),
-    /// Each topic in [`Event::partitions`], and the cluster for those that it does not name.
+    /// The event concerns several topics. A reader needs DESCRIBE on each topic in
+    /// [`Event::partitions`] to see it, and on the cluster for the topics that are only counted.
     Partitions,
 }
 
@@ -27,7 +29,8 @@ pub enum Subject {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Event {
-    /// Equal on all brokers for an event from the metadata. If empty, recording assigns one.
+    /// The event's id. An event derived from the metadata has the same id on all brokers. If it is
+    /// empty, recording assigns one.
     pub id: String,
     /// Unix time on this broker's clock, set when the event is recorded.
     pub time_ms: i64,
@@ -38,7 +41,8 @@ pub struct Event {
     pub subject: Subject,
     /// The nodes that the event is about.
     pub nodes: Vec<i32>,
-    /// Names no topic or group but the subject. It may contain any text from a client.
+    /// The description of the event. It must name no topic or group other than the subject, for the
+    /// sake of ACLs. It may contain arbitrary text from a client.
     pub message: String,
     /// Continues the message for readers with DESCRIBE_CONFIGS.
     pub details: String,
@@ -81,9 +85,9 @@ pub(crate) fn topic_bytes(name: &str) -> usize {
     name.len() + 48
 }
 
-/// Escapes the padding with which a name could wrap into what looks like a line of its own, and the
-/// marks that would reverse the text after it (guarantee `malformed-input-rejected`). Control
-/// characters are left to each output.
+/// Escapes characters with which a client could disguise its text: runs of whitespace that wrap
+/// into what looks like a separate line, and Unicode marks that reverse the text direction
+/// (guarantee `malformed-input-rejected`). Each output format escapes control characters itself.
 fn escape_layout(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars().take(TEXT_BYTES_MAX + 1) {
@@ -101,7 +105,8 @@ fn escape_layout(text: &str) -> String {
     escaped
 }
 
-/// Cuts text to `bytes_max`, and returns its size in JSON, where an escape takes up to six bytes.
+/// Truncates text to `bytes_max`, and returns an upper bound on its size in JSON, where an escape
+/// takes up to six bytes.
 pub(crate) fn shorten(text: &mut String, bytes_max: usize) -> usize {
     if text.len() > bytes_max {
         let mut ends = (0..=bytes_max - "…".len()).rev();

@@ -19,7 +19,8 @@ use crate::{Event, Events, pool::POOL_BYTES};
 
 /// The name of the file in its directory.
 pub const FILE_NAME: &str = "events.jsonl";
-/// Twice what memory holds. The file is rewritten instead of growing beyond this.
+/// The maximum size of the file: twice the memory for events. The file is rewritten instead of
+/// growing beyond this.
 const FILE_BYTES_MAX: usize = 8 * POOL_BYTES;
 
 #[derive(Serialize, Deserialize)]
@@ -71,7 +72,7 @@ impl EventFile {
         self.bytes.is_some() && self.events.after(self.written).is_empty()
     }
 
-    /// Writes the events that the file lacks, and returns the number of bytes that took.
+    /// Writes the events that the file lacks, and returns the number of bytes written.
     ///
     /// # Errors
     /// The file cannot be written. The next call tries again.

@@ -17,7 +17,8 @@ use crate::{
     pool::{Entry, Pool},
 };
 
-/// The pool of each [`ottla_types::EventClass`], named by its row in `docs/reference/limits.md`.
+/// The name of the memory pool for each [`ottla_types::EventClass`], as in
+/// `docs/reference/limits.md`.
 const POOLS: [&str; 4] = [
     "node_event_bytes",
     "partition_event_bytes",
@@ -28,7 +29,8 @@ const TENANT_BYTES_MAX: usize = 256;
 /// Tenants share this many log lines about rebalances in each window.
 const LOG_LINES_MAX: usize = 200;
 const LOG_WINDOW_MS: u64 = 10_000;
-/// After this long without the controller, metadata counts as late, and for as long again.
+/// After this long without contact with the controller, events from the metadata are flagged as
+/// late. They stay flagged for the same time after the contact resumes.
 const CONTACT_GAP_MS: u64 = 2_000;
 
 /// A broker's history; cheap to clone. The default value discards everything and reads no clock.
@@ -43,8 +45,9 @@ struct History {
     pools: [Pool; 4],
     counts: [u64; Kind::ALL.len()],
     trimmed_ms: i64,
-    /// When the broker was last in contact with the controller, and when that last resumed.
+    /// When the broker was last in contact with the controller, in Unix milliseconds.
     contact_ms: Option<i64>,
+    /// When the contact with the controller last resumed after a gap, in Unix milliseconds.
     resumed_ms: i64,
     log_window_ms: i64,
     log_lines: Ledger,
@@ -71,7 +74,7 @@ impl Events {
         self.record_for(&Tenant::named(event.kind.name()), event);
     }
 
-    /// Records an event of this broker. `what` continues the words "broker ID".
+    /// Records an event about this broker. Its message is "broker ID" followed by `what`.
     pub fn record_own(&self, kind: Kind, severity: Severity, what: &str) {
         if let Some(id) = self.with(|history| Some(history.node.get())) {
             self.record(Event::of_node(
@@ -83,7 +86,7 @@ impl Events {
         }
     }
 
-    /// Records an event at the expense of `tenant`. A rebalance is also logged.
+    /// Records an event, and charges its memory to `tenant`. A group rebalance is also logged.
     pub fn record_for(&self, tenant: &Tenant, mut event: Event) {
         let Some(history) = &self.0 else { return };
         event.time_ms = now_ms();
@@ -105,7 +108,8 @@ impl Events {
         }
     }
 
-    /// Notes that the broker is in contact with the active controller. Call it several times a second.
+    /// Notes that the broker is in contact with the active controller. Call it several times a
+    /// second.
     pub fn on_contact(&self) {
         self.with(|history| {
             let now = now_ms();
@@ -157,7 +161,7 @@ impl Events {
         entries
     }
 
-    /// Adds an event of an earlier process.
+    /// Adds an event that an earlier process saved to the file.
     pub(crate) fn restore(&self, tenant: &Tenant, event: Event, trimmed_ms: i64) {
         self.with(|history| {
             history.trimmed_ms = history.trimmed_ms.max(trimmed_ms);
@@ -247,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_is_late_during_and_after_a_gap_in_the_contact() {
+    fn metadata_events_are_flagged_as_late_during_and_after_lost_controller_contact() {
         let events = Events::new(BrokerId(1));
         assert!(!events.is_catching_up());
         events.with(|history| history.contact_ms = Some(now_ms() - 60_000));

@@ -12,7 +12,7 @@ use ottla_types::{BrokerId, PartitionIndex};
 
 use crate::{Event, Events, Kind, Severity, Subject, event::topic_bytes};
 
-/// The space in one event for the names of topics: about a hundred.
+/// Maximum bytes of topic names in one event, which is enough for about a hundred topics.
 const TOPICS_BYTES_MAX: usize = 6 << 10;
 
 /// One entry of the metadata log, with what the controller that sent it knows.
@@ -50,7 +50,8 @@ impl Events {
     /// Records the changes of brokers, the controller, leaders and ISRs in an update.
     pub fn record_update(&self, update: &Update<'_>) {
         let is_late = self.is_catching_up();
-        // Restored controllers use an index again, but under another activation.
+        // Include the activation, which identifies one controller's time as the active one, in the
+        // event id. Controllers that were restored from a backup reuse log indexes.
         let position = update.before.history.position(update.index);
         let activation = position.map_or(0, |at| at.activation.as_fields().0);
         for (number, mut event) in derive(update, is_late).into_iter().enumerate() {
@@ -71,7 +72,8 @@ fn derive(update: &Update<'_>, is_late: bool) -> Vec<Event> {
                 let message = format!("node {id} became the active controller");
                 let mut event = Event::of_node(Kind::Controller, Severity::Info, id, message);
                 if is_late {
-                    // The sender may be a successor of the controller that this entry activated.
+                    // This entry arrived late, so its sender may not be the controller whose
+                    // election it records.
                     event.message = format!("a controller was elected; node {id} is active now");
                 }
                 events.push(event);
@@ -301,8 +303,8 @@ fn partition_event((change, affected): (Change, Affected<'_>)) -> Event {
         message,
         ..Event::default()
     };
-    // Owners take turns, so that the topics of one do not displace those of all others (guarantee
-    // `tenant-fairness`).
+    // List the topics round-robin by owner, so that one owner's topics do not displace those of all
+    // other owners (guarantee `tenant-fairness`).
     let mut topics = Vec::new();
     for owned in affected.topics.into_values() {
         let mut owner_bytes = 0;
@@ -332,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_demotion_is_recorded_with_its_evidence_and_so_is_its_end() {
+    fn a_demotion_is_recorded_with_its_evidence_and_its_end_is_recorded_too() {
         let slow = [Demotion {
             directory: None,
             cause: ottla_types::DemotionCause::SlowDisk,
@@ -351,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_failover_is_a_few_small_events_and_an_unclean_election_stands_out() {
+    fn a_large_failover_gives_a_few_small_events_and_an_unclean_election_its_own() {
         let state = |isr: &[i32], last_unclean_epoch| {
             ottla_metadata::StoredPartition {
                 replicas: [1, 2, 3].map(BrokerId).to_vec(),

@@ -1,5 +1,5 @@
-//! A fixed amount of memory for events, in which the largest holder loses its oldest (guarantee
-//! `tenant-fairness`).
+//! A fixed amount of memory for events. When it is full, the tenant that uses the most loses its
+//! oldest event (guarantee `tenant-fairness`).
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -16,18 +16,20 @@ use crate::protocol::{Backlog, Position};
 
 /// The number of samples kept per group.
 const HISTORY_MAX: usize = 90;
-/// The number of partitions without a commit that one measurement lists. Any more are only counted,
-/// because a small subscription can name very many partitions. The groups' owners share this limit
-/// and the next (guarantee `tenant-fairness`).
+/// Maximum number of partitions without a committed offset that one measurement lists. Further ones
+/// are only counted, because a small subscription can cover very many partitions. The groups'
+/// owners share this limit (guarantee `tenant-fairness`).
 const UNCOMMITTED_MAX: usize = 100_000;
-/// The bytes of subscriptions that one measurement parses on the coordinator's task, in total and
-/// for one group. The lag of any other group counts as partial.
+/// Maximum bytes of group subscriptions that one measurement parses on the coordinator's task,
+/// shared among the groups' owners. The lag of a group that does not fit is reported as partial.
 const SUBSCRIPTION_BYTES_MAX: usize = 2 << 20;
+/// Maximum bytes of one group's subscriptions that a measurement parses.
 const GROUP_SUBSCRIPTION_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) type Groups = BTreeMap<String, GroupLag>;
 
-/// Reads the committed offsets of the local groups in `ids`, or of all. Their lag is still unknown.
+/// Reads the committed offsets of the local groups in `ids`, or of all local groups. The lag in the
+/// result is not filled in yet.
 pub(crate) async fn read_committed(
     coordinator: &GroupsHandle,
     image: Arc<Image>,
@@ -50,8 +52,8 @@ pub(crate) async fn read_committed(
             let committed = partitions.chunk_by(|a, b| a.topic == b.topic);
             let subscribed = subscribed_topics(coordinator, &listing.group_id, &mut parsed);
             let is_parsed = subscribed.is_some();
-            // A subscription needs no right on the topic, so leaving out the topics that do not
-            // exist would let a member probe names.
+            // List subscribed topics even if they do not exist. Subscribing needs no ACL on the
+            // topic, so omitting them would let a member find out which topics exist.
             let subscribed = subscribed.into_iter().flatten();
             let mut topics: BTreeSet<Arc<str>> = subscribed.map(Arc::from).collect();
             topics.extend(committed.map(|rows| Arc::clone(&rows[0].topic)));
@@ -171,7 +173,7 @@ fn partitions(group: &CommittedGroup, image: &Image) -> Vec<PartitionLag> {
     rows.collect()
 }
 
-/// Returns the distinct positions of the groups by partition leader.
+/// Returns the distinct committed offsets of the groups, by the leader of their partition.
 pub(crate) fn positions_by_leader(
     groups: &Groups,
     image: &Image,
@@ -202,7 +204,8 @@ pub(crate) fn set_lag(
             partition.high_watermark = backlog.map(|backlog| backlog.high_watermark.get());
             partition.lag = backlog.and_then(|backlog| match partition.committed {
                 Some(committed) => Some(lag(committed, backlog, now_ms)),
-                // Wherever a consumer starts, it has nothing to read in a partition without records.
+                // Wherever a consumer starts, it has nothing to read in a partition without
+                // records.
                 None => backlog.timestamp.is_none().then(Lag::default),
             });
             group.unknown_partitions += usize::from(partition.lag.is_none());
@@ -215,7 +218,8 @@ pub(crate) fn set_lag(
     }
 }
 
-/// Sets a group's history to `earlier` and its current lag, unless that omits a committed offset.
+/// Sets a group's history to `earlier` plus its current lag. The current lag is skipped if it is
+/// unknown for any partition with a committed offset.
 pub(crate) fn extend_history(group: &mut GroupLag, mut earlier: Vec<LagSample>, time_ms: i64) {
     let mut rows = group.partitions.iter();
     if rows.all(|row| row.lag.is_some() || row.committed.is_none()) {
@@ -254,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_and_future_timestamps_have_no_age() {
+    fn a_missing_or_future_timestamp_gives_a_lag_of_zero_seconds() {
         let ages = [-1, i64::MIN, 500, 2_001, i64::MAX].map(|timestamp| {
             let backlog = Backlog {
                 high_watermark: Offset::saturating(9),

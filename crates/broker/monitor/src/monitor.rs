@@ -81,7 +81,8 @@ impl Monitor {
         })
     }
 
-    /// Gives up when the caller has, because a stream does not cancel single calls.
+    /// Responds to another broker's query. It times out when the caller does, because the stream
+    /// between brokers cannot cancel a single call.
     async fn serve(self, query: Bytes) -> Option<Bytes> {
         let own = self.broker.broker_id();
         let query = Query::decode(query).ok()?;
@@ -202,7 +203,8 @@ impl Monitor {
 
     /// Copies the last sample of each group that this broker still coordinates, without history.
     fn sampled_groups(&self, with_partitions: bool) -> Vec<(String, GroupLag)> {
-        let (image, sampled) = (self.broker.image(), self.state.groups.lock());
+        let image = self.broker.image();
+        let sampled = self.state.groups.lock();
         let local = sampled.iter().filter(|(id, _)| {
             let partition = self.coordinator.topic().partition_for(&image, id);
             partition.is_some_and(|(_, record)| record.leader() == Some(self.broker.broker_id()))

@@ -12,7 +12,8 @@ use ottla_types::Offset;
 
 use crate::protocol::{Backlog, Position};
 
-/// The time that one query may spend on reads. The next query continues where it stopped.
+/// The time that one query may spend on reading timestamps. Results are cached, so the next query
+/// continues with the remaining positions.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const LOOKUPS_PER_JOB: usize = 16;
 
@@ -75,7 +76,8 @@ impl Positions {
         self.0.lock().retain(|_, (_, used)| now - *used < age);
     }
 
-    /// Returns the backlog from a position to a high watermark, if that needs no read.
+    /// Returns the backlog from a position to a high watermark, or `None` if its timestamp is not
+    /// cached and must be read.
     fn get(&self, position: Position, high_watermark: Offset, now: Instant) -> Option<Backlog> {
         let mut timestamp = None;
         if position.1 < high_watermark {

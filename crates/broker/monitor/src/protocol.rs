@@ -23,11 +23,11 @@ pub(crate) type QueryError = Box<dyn Error + Send + Sync>;
 /// A request for one broker's share of the statistics.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Query {
-    /// The backlog behind each position.
+    /// The high watermark and the timestamp of the first unread batch, for each committed offset.
     Backlogs(Vec<Position>),
     /// The throughput samples after this time in Unix milliseconds.
     Throughput(i64),
-    /// The named topics, or all.
+    /// The statistics of the named topics, or of all topics.
     Topics(Option<Vec<String>>),
     /// The last sample of every group, without partitions.
     Groups,

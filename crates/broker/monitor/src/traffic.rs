@@ -7,10 +7,12 @@ use ottla_types::BrokerId;
 
 /// How long throughput samples are kept.
 const HISTORY_MS: i64 = 15 * 60 * 1000;
-/// The age at which every broker is assumed to have taken a sample, despite clock skew.
+/// A throughput sample is included in the totals only once it is this old. By then every broker
+/// should have taken its sample for that time, despite clock skew.
 const SETTLED_MS: i64 = 500;
 
-/// The counters in the order of [`Rates`], and their rates since the reading before.
+/// The latest values of the traffic counters, in the order of [`Rates`], and their rates since the
+/// previous reading.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Meter {
     counts: [u64; 4],
@@ -36,8 +38,8 @@ impl Meter {
     }
 }
 
-/// Each broker's samples by Unix milliseconds. The copies of other brokers' samples keep the past
-/// totals right when one of them dies.
+/// Each broker's throughput samples, by time in Unix milliseconds. Keeping copies of other brokers'
+/// samples keeps past totals correct after a broker dies.
 #[derive(Default)]
 pub(crate) struct Throughput(BTreeMap<BrokerId, BTreeMap<i64, Rates>>);
 
@@ -95,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_recreated_topic_counts_from_zero() {
+    fn the_rates_of_a_recreated_topic_count_from_zero() {
         let elapsed = Duration::from_secs(2);
         let meter = Meter::default()
             .advance([10, 100, 0, 0], elapsed)

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offset_is_as_old_as_the_mark_before_it() {
+    fn an_offset_has_the_append_time_of_the_closest_entry_at_or_below_it() {
         let o = Offset::saturating;
         let mut times = AppendTimes::new(MonotonicMs(100));
         times.appended(MonotonicMs(110), o(5)); // Shares the previous entry.
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_are_bounded_and_err_towards_older() {
+    fn append_times_are_bounded_and_err_towards_older() {
         let mut times = AppendTimes::new(MonotonicMs(0));
         for step in 1..10_000u64 {
             let offset = Offset::saturating(i64::try_from(step).unwrap());

@@ -1,6 +1,6 @@
 //! A map for the few replicas of one partition.
 //!
-//! A `BTreeMap` allocates room for eleven entries, which would be most of an idle leader's memory.
+//! A `BTreeMap` allocates space for eleven entries, which would be most of an idle leader's memory.
 
 use ottla_types::BrokerId;
 
@@ -96,7 +96,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn behaves_like_a_btree_map(steps in prop::collection::vec((0..3, 0..6, any::<u8>()), 0..30)) {
+        fn a_broker_map_behaves_like_a_btree_map(steps in prop::collection::vec((0..3, 0..6, any::<u8>()), 0..30)) {
             let (mut map, mut model) = (BrokerMap::default(), BTreeMap::new());
             for (step, broker, value) in steps {
                 let broker = BrokerId(broker);

@@ -47,11 +47,12 @@ pub enum Effect {
         leader: Option<BrokerId>,
         leader_epoch: LeaderEpoch,
     },
-    /// Change the log, report it with `on_truncated`, and then call `on_fitted`. If the disk cannot do
-    /// that now, do nothing: a later tick asks again.
+    /// Truncate or empty the log as given, report that with `on_truncated`, and then call
+    /// `on_fitted`. If the disk cannot do that now, do nothing: a later tick repeats this effect.
     FitLog(Fit),
-    /// The log cannot be made to fit its bounds. Take the replica offline.
+    /// The log cannot be changed to satisfy the assignment's bounds. Take the replica offline.
     LogUnfit,
+    /// The high watermark advanced to this offset.
     HighWatermark(Offset),
     /// Send this ISR change to the controller, and pass the response back to the replica.
     ProposeIsr(IsrProposal),

@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_without_records_may_begin_inside_a_batch() {
+    fn an_empty_follower_log_accepts_a_batch_that_begins_below_its_start_offset() {
         let o = Offset::saturating;
         let leader = BrokerId(1);
         let epoch = LeaderEpoch::saturating(3);

@@ -1,7 +1,9 @@
-//! Hash tables for the data path, where searching a B-tree for each batch would be the largest cost.
+//! Hash tables for the data path, where searching a B-tree for each batch would be the largest
+//! cost.
 //!
-//! Their order depends only on the insertions and removals, so a simulation can still be replayed.
-//! With some seeds, foldhash's `fast` hashes of a topic's partitions collide often, so they use `quality`.
+//! Their iteration order depends only on the insertions and removals, so a simulation can still be
+//! replayed. They use foldhash's `quality` hasher, because with some seeds its `fast` hasher gives
+//! many collisions among the partitions of a topic.
 
 /// A hash map that iterates in the order of insertion.
 pub type IndexMap<K, V> = indexmap::IndexMap<K, V, foldhash::quality::RandomState>;
@@ -9,5 +11,6 @@ pub type IndexMap<K, V> = indexmap::IndexMap<K, V, foldhash::quality::RandomStat
 /// A hash set that iterates in the order of insertion.
 pub type IndexSet<T> = indexmap::IndexSet<T, foldhash::quality::RandomState>;
 
-/// The capacity that a table keeps for its next use. Emptying it takes time in proportion to that.
+/// The capacity that a reused table is shrunk to. Clearing a table takes time in proportion to its
+/// capacity.
 pub const KEPT_CAPACITY: usize = 256;

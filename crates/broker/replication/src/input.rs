@@ -34,9 +34,9 @@ pub struct Registered {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fitness {
     Fit,
-    /// It belongs in the ISR only while that would be too small without it.
+    /// The replica belongs in the ISR only while the ISR would be too small without it.
     Demoted,
-    /// It is demoted, but a reassignment needs it in the ISR.
+    /// The replica is demoted, but a reassignment needs it in the ISR.
     DemotedButNeeded,
 }
 
@@ -74,7 +74,7 @@ pub struct FollowerReport {
     /// The follower's persisted log start offset, or `None` if its release does not report one.
     pub log_start_offset: Option<Offset>,
     pub no_space: bool,
-    /// Whether the follower's disk has stopped completing flushes.
+    /// Whether the follower's disk is demoted, because it is slow or has stalled.
     pub stalled: bool,
 }
 
@@ -145,8 +145,8 @@ pub struct FrameHeader {
     pub kind: FrameKind,
 }
 
-/// The offsets of the local log that replication depends on. The records below `flushed_offset` are on
-/// disk.
+/// The offsets of the local log that replication depends on. The records below `flushed_offset` are
+/// on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogMarks {
     pub log_start_offset: Offset,

@@ -27,7 +27,7 @@ pub(crate) type Members = Vec<(BrokerId, Option<BrokerEpoch>)>;
 struct Pending {
     /// The ISR last proposed.
     proposed: Members,
-    /// Every member of any proposal on this partition epoch that may yet be committed.
+    /// Every member of any proposal on this partition epoch that the controller may still commit.
     possible_members: BTreeSet<BrokerId>,
     /// Whether an earlier attempt had an unknown outcome and may still be committed.
     earlier_unknown: bool,
@@ -38,7 +38,7 @@ struct Pending {
 /// The ISR of one partition, as its leader tracks it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Isr {
-    /// In ascending order.
+    /// The members that the controller has committed, in ascending order.
     committed: Vec<BrokerId>,
     partition_epoch: PartitionEpoch,
     pending: Option<Pending>,

@@ -42,7 +42,8 @@ struct Follower {
     no_space: bool,
     /// Whether the follower's disk is demoted.
     stalled: bool,
-    /// Whether a replication throttle has held back its records since its latest report.
+    /// Whether a replication throttle has delayed records for this follower since its latest
+    /// report.
     throttled: bool,
 }
 
@@ -54,8 +55,8 @@ struct Stored {
     log_start_offset: Option<Offset>,
 }
 
-/// The state of a replica that leads in one leader epoch: the progress of its followers, the ISR and
-/// the high watermark.
+/// The state of a replica that leads in one leader epoch: the progress of its followers, the ISR
+/// and the high watermark.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Leader {
     local: BrokerId,
@@ -426,17 +427,20 @@ impl Leader {
     /// Returns whether a follower outside the ISR is eligible and so nearly caught up that the high
     /// watermark should wait for it.
     fn is_joining(&self, now: MonotonicMs, broker: BrokerId, follower: &Follower) -> bool {
-        // Records from before this epoch, or before the replica was added, may have any age.
-        let is_dated = |at| at >= self.epoch_start_offset && !self.append_times.has_forgotten(at);
+        // Only wait for a follower whose lag in time is known. The append times of records from
+        // before this epoch, or from before the replica was added, are not.
+        let has_append_time =
+            |at| at >= self.epoch_start_offset && !self.append_times.has_forgotten(at);
         !self.isr.in_maximal(broker)
             && !follower.throttled
-            && self.stored(broker).is_some_and(is_dated)
+            && self.stored(broker).is_some_and(has_append_time)
             && self.may_join(broker, follower)
             && self.unconfirmed_ms(now, broker) <= self.joining_lag_ms_max(broker)
     }
 
-    /// A demoted follower joins only when it is needed, and may be too slow ever to come close
-    /// (guarantee `slow-nodes-demoted`).
+    /// Returns the lag up to which the high watermark waits for a follower outside the ISR. The
+    /// limit is higher for a demoted follower, which joins only when the ISR needs it and may be
+    /// too slow to ever get within the normal limit (guarantee `slow-nodes-demoted`).
     fn joining_lag_ms_max(&self, broker: BrokerId) -> u64 {
         match self.fitness(broker) {
             Fitness::Fit => NEARLY_CAUGHT_UP_MS,
@@ -459,12 +463,14 @@ impl Leader {
                 .is_some_and(|registered| registered.eligible)
     }
 
-    /// Returns whether a replica is a follower that the ISR should do without if it can.
+    /// Returns whether a replica is a demoted follower, which is kept out of the ISR while enough
+    /// other members remain.
     fn is_slow(&self, broker: BrokerId) -> bool {
         broker != self.local && self.fitness(broker) == Fitness::Demoted
     }
 
-    /// A follower reports its demoted disk before the metadata does.
+    /// Returns whether a replica is demoted. The follower's own report counts too, because it
+    /// arrives before the metadata shows the demotion.
     fn fitness(&self, broker: BrokerId) -> Fitness {
         let is_stalled = |follower: &Follower| follower.stalled;
         let registered = self.registered.get(&broker);
@@ -474,7 +480,8 @@ impl Leader {
         }
     }
 
-    /// Returns the size below which slowness never takes the ISR (guarantee `slow-nodes-demoted`).
+    /// Returns the minimum ISR size that the removal of demoted followers must leave (guarantee
+    /// `slow-nodes-demoted`).
     fn members_needed(&self) -> usize {
         self.settings.min_insync_replicas.max(2)
     }

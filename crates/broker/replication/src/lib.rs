@@ -3,7 +3,8 @@
 //! [`Replica`] takes timestamped inputs and emits [`Effect`]s. It uses no I/O, clock, randomness or
 //! `HashMap`, so the same code runs in the broker, in property tests and in the simulator.
 //!
-//! [`slot`] decides when a replica's log is opened and removed, and [`Role`] what it does meanwhile.
+//! [`slot`] decides when a replica's log is opened and removed. [`Role`] says what the replica does
+//! while its log is open.
 //!
 //! Durability is an input: a record counts as stored only once the broker ([`LogMarks`]) or a
 //! follower ([`FollowerReport`]) reports it.

@@ -76,8 +76,9 @@ pub fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
         .map(|(epoch, _)| *epoch)
 }
 
-/// Returns the history of the records in `offsets`, of which `older` describes those below `seam` and
-/// `newer` the others. Where the two contradict each other, `newer` counts.
+/// Joins two leader epoch histories, and returns the history of the records in `offsets`. `older`
+/// describes the records below `seam`, and `newer` those from `seam` on. Where the two contradict
+/// each other, `newer` wins.
 pub fn join(
     older: &[EpochStart],
     seam: Offset,
@@ -145,9 +146,9 @@ pub fn compare(
     }
 }
 
-/// Returns whether a log has every record of another log, except those that it has deleted below its
-/// log start offset (guarantee `leader-completeness`). `other_epoch` and `other_end` are that log's
-/// last epoch and end offset.
+/// Returns whether a log has every record of another log, except those that it has deleted below
+/// its log start offset (guarantee `leader-completeness`). `other_epoch` and `other_end` are that
+/// log's last epoch and end offset.
 pub fn contains(
     epochs: &[EpochStart],
     log: Range<Offset>,
@@ -157,7 +158,9 @@ pub fn contains(
     match compare(epochs, log.start, log.end, other_epoch, other_end) {
         Position::Matches => true,
         Position::Diverges { .. } => false,
-        // Records of a later epoch at deleted offsets were written by another leader.
+        // The other log is below this log's start, so its records count as deleted. But if it has a
+        // later epoch than this log's first, another leader wrote different records at those
+        // offsets.
         Position::OutOfRange => {
             other_end <= log.start && other_epoch <= epochs.first().map(|(epoch, _)| *epoch)
         }
@@ -288,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn fast_double_failover_converges() {
+    fn a_follower_converges_with_its_leader_after_two_quick_failovers() {
         // The follower knows epochs 3 and 4 that the leader never had.
         let leader = [(e(1), o(0)), (e(2), o(10)), (e(5), o(15))];
         let follower = [(e(1), o(0)), (e(3), o(8)), (e(4), o(12))];

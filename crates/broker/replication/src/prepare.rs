@@ -1,11 +1,12 @@
 //! Decides how a log must change before its replica takes a role.
 //!
 //! A log that was copied from elsewhere, or whose older part is in the bucket, can disagree with
-//! the metadata. [`Replica`](crate::Replica) takes no role until it fits.
+//! the metadata. [`Replica`](crate::Replica) takes no role until the log satisfies its
+//! [`LogBounds`].
 //!
 //! # Invariants
-//! * A cut removes only copied records, never those of this cluster's own leaders (guarantee
-//!   `consistent-mirror`).
+//! * Truncating to a mirror's consistent cut removes only copied records, never records that this
+//!   cluster's own leaders wrote (guarantee `consistent-mirror`).
 //! * A log is emptied only to continue at a later offset, so no offset is used twice (guarantee
 //!   `upload-before-delete`).
 
@@ -15,18 +16,20 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use crate::lineage::{self, EpochStart};
 
-/// What the metadata demands of a partition's logs. The default demands nothing.
+/// The conditions that the metadata sets for a partition's logs. The default sets none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogBounds {
-    /// Where the copied records of a promoted mirror end. It applies to every replica.
+    /// The consistent cut at which the copied records of a promoted mirror end. It applies to every
+    /// replica.
     pub cut: Option<Cut>,
-    /// The log start offset of a mirror's source. No leader's log ends below it.
+    /// The log start offset of a mirror's source. A leader's log must not end below it.
     pub source_start: Offset,
-    /// The end offset of the records in the bucket. No new leader's log ends below it.
+    /// The end offset of the records in the bucket. A new leader's log must not end below it.
     pub bucket_end: Offset,
 }
 
-/// The end of the copied records that a promotion keeps (ADR 50).
+/// This partition's offset in a mirror's consistent cut: the end of the copied records that the
+/// promotion keeps (ADR 50).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Cut {
     pub offset: Offset,
@@ -37,7 +40,7 @@ pub struct Cut {
 /// A change that brings a log closer to its [`LogBounds`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fit {
-    /// Remove the records from this offset on. It may be below the log start offset.
+    /// Remove the records from offset `to` on. It may be below the log start offset.
     Truncate { to: Offset },
     /// Remove all records, and continue at this offset, which is beyond the log end offset.
     RestartAt { offset: Offset },

@@ -18,7 +18,7 @@ use crate::{
     prepare::{Fit, NextRole},
 };
 
-/// The part that a replica plays in the current leader epoch, with the state of that part.
+/// The role of a replica in the current leader epoch, with the state of that role.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// The replica has no metadata yet, or is no longer assigned.
@@ -31,12 +31,13 @@ pub enum Role {
     Failed,
 }
 
-/// An assignment that waits for a change of the log.
+/// An assignment that takes effect once the log has been truncated or emptied.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Preparation {
     assignment: Assignment,
     fit: Fit,
-    /// When the replica began to wait for a disk that does not respond.
+    /// When the replica began to wait for the change of its log. A future leader goes offline if
+    /// that takes too long.
     since: MonotonicMs,
     /// No tick requests the change again before this time.
     retry_at: MonotonicMs,
@@ -44,7 +45,8 @@ pub struct Preparation {
 
 /// Delay before a change of the log is requested again.
 const FIT_RETRY_MS: u64 = 200;
-/// The same after a failed attempt, each of which is logged.
+/// A longer [`FIT_RETRY_MS`] after a failed attempt to change the log, because each failure is
+/// logged.
 const FAILED_FIT_RETRY_MS: u64 = 2_000;
 
 /// The replication state machine of one replica. It does no I/O: inputs produce effects, which the
@@ -65,9 +67,9 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Creates an unassigned replica for a recovered log. `first_subscription` must not be below any
-    /// subscription id that this broker has used for the partition, including before a restart or
-    /// reassignment.
+    /// Creates an unassigned replica for a recovered log. `first_subscription` must not be below
+    /// any subscription id that this broker has used for the partition, including before a restart
+    /// or reassignment.
     pub fn new(
         local: BrokerId,
         settings: Settings,
@@ -126,8 +128,8 @@ impl Replica {
         self.marks
     }
 
-    /// Applies a change to the partition's metadata or to a replica's broker registration. `epochs` is
-    /// the local leader epoch history.
+    /// Applies a change to the partition's metadata or to a replica's broker registration. `epochs`
+    /// is the local leader epoch history.
     pub fn on_assignment(
         &mut self,
         now: MonotonicMs,
@@ -158,8 +160,8 @@ impl Replica {
         self.sync_high_watermark();
     }
 
-    /// Goes on after [`Effect::FitLog`]: takes the role, or requests the next change. A change that has
-    /// failed is retried without limit, because a full disk can get space again.
+    /// Continues after [`Effect::FitLog`]: takes the role, or requests the next change of the log.
+    /// A failed change is retried without limit, because a full disk can get space again.
     pub fn on_fitted(
         &mut self,
         now: MonotonicMs,
@@ -185,8 +187,8 @@ impl Replica {
         }
     }
 
-    /// Notes that the work for [`Effect::FitLog`] goes on in the background, so that it is not overdue.
-    /// The next tick requests it again.
+    /// Records that the work for [`Effect::FitLog`] continues in the background, so that it does
+    /// not time out. The next tick repeats the effect.
     pub fn on_fit_in_progress(&mut self, now: MonotonicMs) {
         if let Role::Preparing(preparation) = &mut self.role {
             preparation.since = now;
@@ -205,7 +207,8 @@ impl Replica {
         assignment.bounds.fit(role, log, epochs)
     }
 
-    /// Gives up the present role, so that the log can change.
+    /// Gives up the current role, and requests the truncation or reset of the log that `fit`
+    /// describes.
     fn prepare(
         &mut self,
         now: MonotonicMs,
@@ -213,8 +216,9 @@ impl Replica {
         fit: Fit,
         effects: &mut Vec<Effect>,
     ) {
-        // A leadership cannot begin twice in one epoch: followers would keep their subscriptions,
-        // and a pending ISR proposal would be forgotten (guarantee `isr-completeness`).
+        // Fail instead of giving up a leadership that would have to restart in the same epoch.
+        // Followers would keep their subscriptions, and a pending ISR proposal would be forgotten
+        // (guarantee `isr-completeness`).
         if self.leads_in(assignment.leader_epoch) {
             return effects.push(Effect::LogUnfit);
         }
@@ -443,7 +447,7 @@ impl Replica {
         }
     }
 
-    /// Forgets every stream, after changes of their state were missed.
+    /// Treats every replica stream as disconnected, after their up and down events were dropped.
     pub fn on_all_streams_down(&mut self) {
         while let Some(leader) = self.links.pop_first() {
             self.on_stream_down(leader);
@@ -496,7 +500,8 @@ impl Replica {
             Role::Unassigned | Role::Failed => {}
             Role::Preparing(preparation) if now < preparation.retry_at => {}
             Role::Preparing(preparation) => {
-                // No follower can catch up meanwhile, so only a failure lets another replica lead.
+                // While the elected leader waits for its log, no follower can catch up with it.
+                // Taking it offline is the only way to let another replica lead.
                 let is_overdue = preparation.assignment.leader == Some(self.local)
                     && now.ms_since(preparation.since) > self.settings.replica_lag_time_ms_max;
                 effects.push(if is_overdue {
@@ -561,7 +566,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "offsets are out of order")]
-    fn a_truncation_that_leaves_the_flushed_offset_behind_panics() {
+    fn a_truncation_that_leaves_the_flushed_offset_beyond_the_log_end_panics() {
         let settings = Settings {
             flush_mode: FlushMode::Fsync,
             min_insync_replicas: 1,
@@ -576,7 +581,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_waits_for_its_disk_only_as_long_as_a_follower_may_lag() {
+    fn an_elected_leader_goes_offline_if_it_waits_for_its_disk_longer_than_the_lag_limit() {
         let settings = Settings {
             flush_mode: FlushMode::Fsync,
             min_insync_replicas: 1,

@@ -1,15 +1,15 @@
-//! The life of a replica's directory on a broker: not yet open, hosted, or being removed.
+//! The lifecycle of a replica's directory on a broker: not yet open, hosted, or being removed.
 //!
-//! [`Slots`] decides which disk work each partition needs, and takes its results. The broker does the
-//! work. What it keeps with each state is opaque here: `H` for a hosted replica, `P` for the place of
-//! a directory, and `C` for what a closed replica leaves behind.
+//! [`Slots`] decides which disk work each partition needs. The broker does that work and reports
+//! the results. The broker's own data for each state is generic here: `H` for a hosted replica, `P`
+//! for the location of a directory, and `C` for the state of a closed replica.
 //!
 //! # Invariants
 //! * A log is deleted only if the metadata records that its topic was deleted or this replica was
 //!   reassigned. Absence from the metadata is not enough, because the controllers may have been
 //!   restored from a backup (guarantee `no-unrequested-deletion`).
-//! * An undeleted log that lacks records is not opened again while the partition counts on it
-//!   (guarantee `complete-undelete`).
+//! * An undeleted log that lacks records is not opened again while the metadata still relies on it
+//!   to be complete (guarantee `complete-undelete`).
 
 use std::{
     collections::BTreeSet,
@@ -26,7 +26,7 @@ use crate::IndexMap;
 pub enum Slot<H, P, C> {
     /// The directory may exist, but its log could not be opened.
     Unopened(Box<Unopened<P>>),
-    /// The replica runs. Its [`Role`](crate::Role) tells the rest.
+    /// The replica's log is open. Its [`Role`](crate::Role) says what it does.
     Hosted(H),
     /// The replica was closed, and its directory is still in place.
     Removing(Box<Removing<P, C>>),
@@ -39,13 +39,15 @@ pub struct Unopened<P> {
     pub retry: Retry,
 }
 
-/// When a log is opened again, besides whenever its partition's metadata changes.
+/// When to retry opening a log. A change of the partition's metadata also triggers a retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Retry {
     NextTick,
-    /// After a persistent disk error, since each attempt may block for seconds.
+    /// At this time. Used after a persistent disk error, because each attempt may block for
+    /// seconds.
     At(MonotonicMs),
-    /// The log was undeleted and lacks records. The controller must first stop counting on it.
+    /// Once the metadata no longer relies on this log to be complete. Used for an undeleted log
+    /// that lacks records.
     WhenNotCountedOn,
 }
 
@@ -61,10 +63,10 @@ pub struct Removing<P, C> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Remains {
     Ordinary,
-    /// Its topic was deleted, and could be undeleted.
+    /// The log's topic was soft-deleted, and can be undeleted.
     SoftDeleted,
-    /// It is newer than its deletion, as after the controllers were restored to a time before an
-    /// undelete.
+    /// The log was written after its topic's deletion, as happens if the controllers are restored
+    /// to a time before an undelete.
     OutlivedDeletion,
 }
 
@@ -85,10 +87,10 @@ pub enum Placement {
 /// What the metadata expects of an assigned replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Expectations {
-    /// Whether the partition was undeleted, and counts on this replica's old log (guarantee
-    /// `complete-undelete`).
+    /// Whether the partition was undeleted, and relies on this replica's old log to have all
+    /// committed records (guarantee `complete-undelete`).
     pub must_be_complete: bool,
-    /// Whether the log may be on a disk that is gone. An empty one must not take its place
+    /// Whether the log may be on a failed or absent disk. An empty log must not replace it
     /// (guarantee `disk-failure-isolation`).
     pub is_offline: bool,
 }
@@ -97,13 +99,14 @@ pub struct Expectations {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Removal {
     Delete,
-    /// Delete it, unless its log was written after the replica's removal in this leader epoch.
+    /// Delete the directory, unless its log was written after the replica's removal in this leader
+    /// epoch.
     DeleteUnlessNewer(LeaderEpoch),
-    /// Park it for an undelete.
+    /// Set the directory aside as soft-deleted, for a possible undelete.
     Retain,
-    /// Park it until an operator decides.
+    /// Set the directory aside as a stray, until an operator imports or purges it.
     KeepAsStray,
-    /// Leave it in place, because the replica is assigned again.
+    /// Leave the directory in place, because the replica is assigned to this broker again.
     Cancel,
 }
 
@@ -113,7 +116,7 @@ pub struct Slots<H, P, C> {
     all: IndexMap<PartitionId, Slot<H, P, C>>,
     /// The slots that are hosted, in order, so that those of one topic can be found.
     hosted: BTreeSet<PartitionId>,
-    /// The slots that are not hosted, so that a tick visits no others.
+    /// The slots that are not hosted, so that a tick can retry them without visiting all slots.
     unsettled: BTreeSet<PartitionId>,
 }
 
@@ -152,7 +155,7 @@ impl<H, P, C> Slot<H, P, C> {
     }
 }
 
-/// Transitions.
+/// The state transitions of slots.
 impl<H, P, C: Default> Slots<H, P, C> {
     /// Hosts a replica whose log is open. If it was being removed, it uses its old log again.
     pub fn on_opened(&mut self, id: PartitionId, hosted: H) {
@@ -161,8 +164,8 @@ impl<H, P, C: Default> Slots<H, P, C> {
         self.all.insert(id, Slot::Hosted(hosted));
     }
 
-    /// Records that a log could not be opened, and returns whether that is news. A removal that is
-    /// still due goes first, and the log is opened again after it.
+    /// Records that a log could not be opened, and returns whether this is its first failure. Does
+    /// nothing if the directory still waits for its removal, after which the log is opened again.
     pub fn on_open_failed(&mut self, id: PartitionId, place: P, retry: Retry) -> bool {
         let is_first = match self.all.get(&id) {
             Some(Slot::Hosted(_) | Slot::Removing(_)) => return false,
@@ -173,13 +176,14 @@ impl<H, P, C: Default> Slots<H, P, C> {
         is_first
     }
 
-    /// Ends a replica that is no longer assigned. Returns it if it was hosted: close it, and pass its
-    /// directory to [`Slots::on_closed`] unless its disk has failed.
+    /// Ends a replica that is no longer assigned. Returns it if it was hosted: close it, and pass
+    /// its directory to [`Slots::on_closed`] unless its disk has failed.
     pub fn on_unassigned(&mut self, id: PartitionId) -> Option<H> {
         self.hosted.remove(&id);
         let removing = match self.all.swap_remove(&id)? {
             Slot::Hosted(hosted) => return Some(hosted),
-            // The directory may exist, and would block a new topic of the same name.
+            // An unopened log's directory may exist. Remove it, or it would block a new topic of
+            // the same name.
             Slot::Unopened(unopened) => Removing {
                 place: unopened.place,
                 remains: Remains::Ordinary,
@@ -203,7 +207,8 @@ impl<H, P, C: Default> Slots<H, P, C> {
         }
     }
 
-    /// Ends the delays of unopened logs, because a removed directory may have been in their way.
+    /// Makes the next tick retry all unopened logs, because a directory that was just removed may
+    /// have blocked them.
     pub fn retry_soon(&mut self) {
         for id in &self.unsettled {
             if let Some(Slot::Unopened(unopened)) = self.all.get_mut(id)
@@ -221,7 +226,7 @@ impl<H, P, C: Default> Slots<H, P, C> {
     }
 }
 
-/// Decisions.
+/// The decisions about which disk work a slot needs.
 impl<H, P, C> Slots<H, P, C> {
     /// Returns whether the partition's log must be opened or created, after its removal if any.
     pub fn needs_opening(&self, id: PartitionId, placement: Placement) -> bool {
@@ -230,7 +235,8 @@ impl<H, P, C> Slots<H, P, C> {
         };
         match self.all.get(&id) {
             Some(Slot::Hosted(_)) => false,
-            // Its directory is known, so it is tried even if the replica is offline.
+            // The log's directory is known, so retry it even if the metadata marks the replica as
+            // offline.
             Some(Slot::Unopened(unopened)) => {
                 !(expected.must_be_complete && unopened.retry == Retry::WhenNotCountedOn)
             }
@@ -242,12 +248,13 @@ impl<H, P, C> Slots<H, P, C> {
     pub fn removal(&self, id: PartitionId, placement: Placement) -> Option<Removal> {
         Some(match (self.removing(id)?.remains, placement) {
             (Remains::OutlivedDeletion, _) | (_, Placement::Unknown) => Removal::KeepAsStray,
-            // An undeleted log is parked too, because bringing it back records the undelete
-            // (guarantee `no-unrequested-deletion`).
+            // Set the log aside even if its topic has already been undeleted, because restoring it
+            // from there records the undelete on disk (guarantee `no-unrequested-deletion`).
             (_, Placement::SoftDeleted) | (Remains::SoftDeleted, Placement::Assigned(_)) => {
                 Removal::Retain
             }
-            // No opening would follow, and the directory would be forgotten.
+            // Postpone the decision. An offline replica is not opened, so cancelling the removal
+            // would lose track of the directory.
             (Remains::Ordinary, Placement::Assigned(expected)) if expected.is_offline => {
                 return None;
             }
@@ -267,7 +274,7 @@ impl<H, P, C> Slots<H, P, C> {
     }
 }
 
-/// Lookups.
+/// Access to the slots.
 impl<H, P, C> Slots<H, P, C> {
     pub fn get(&self, id: PartitionId) -> Option<&Slot<H, P, C>> {
         self.all.get(&id)

@@ -2,9 +2,9 @@
 //! `safe-truncation`).
 //!
 //! # Invariant
-//! Records are discarded only on evidence that nobody acknowledged them with acks=all: the leader
-//! that passed them over took over within a live ISR. A high watermark below them is no such
-//! evidence, because a follower learns it late and saves it later still.
+//! Records are discarded only with evidence that they were never acknowledged with acks=all: the
+//! first leader without them was elected from an ISR that was still running. A high watermark below
+//! the records is no such evidence, because a follower learns it late and saves it later still.
 
 use std::ops::Range;
 
@@ -12,29 +12,32 @@ use ottla_types::{LeaderEpoch, Offset, StrayKind};
 
 use crate::lineage::{self, EpochStart};
 
-/// The leader's log, as it describes it to a follower that has diverged.
+/// The leader's description of its log, sent to a follower whose log has diverged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderLog {
-    /// The leader epoch of its last record; `None` for an empty log.
+    /// The leader epoch of the leader's last record, or `None` if its log is empty.
     pub last_epoch: Option<LeaderEpoch>,
     pub log_end_offset: Offset,
-    /// Its first epoch after that of the follower's last record. The leader of that epoch was the
-    /// first to do without the follower's records.
+    /// The first epoch in the leader's log after the epoch of the follower's last record. The
+    /// leader of that epoch was the first that lacked the follower's records.
     pub next_epoch: Option<LeaderEpoch>,
 }
 
-/// An outage since which a follower has not been in the ISR.
+/// An outage of a partition, in which no in-sync replica was running. The follower has not been in
+/// the ISR since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
-    /// The first leader epoch after it.
+    /// The first leader epoch after the outage.
     pub ended_in: LeaderEpoch,
-    /// The number of replicas that have been in the ISR since, with a log from before it.
+    /// The number of replicas that have been in the ISR since the outage, with a log from before
+    /// it.
     pub witnesses: usize,
 }
 
 impl Outage {
-    /// Returns whether the leader of `epoch` is known to have taken over within a live ISR. That is
-    /// unknown before a jump, because the controllers may have forgotten an earlier outage.
+    /// Returns whether the leader of `epoch` is known to have been elected from a running ISR,
+    /// before this outage. That is unknown if leader epochs were skipped since, as after a quorum
+    /// recovery, because the controllers may have forgotten an earlier outage.
     fn vouches_for(self, epoch: LeaderEpoch) -> bool {
         self.ended_in.follows_by_elections(epoch)
     }
@@ -51,13 +54,15 @@ pub struct Elections {
     pub outage: Option<Outage>,
     /// The leader epoch of the last election that was allowed to lose committed records.
     pub last_unclean_epoch: Option<LeaderEpoch>,
-    /// Whether the leader was elected for having the longest log, and not on an operator's word.
+    /// Whether the leader was elected automatically for having the longest log, and not by an
+    /// operator's request.
     pub is_longest_log: bool,
 }
 
 impl Elections {
-    /// Returns the kind of stray for records that a follower gives up after `outage`. They are a
-    /// possible loss unless two replicas lack them.
+    /// Returns the kind of stray for records that a follower truncates after `outage`. They count
+    /// as a possible loss unless the leader was elected cleanly and at least two replicas' logs
+    /// from before the outage lack them.
     #[must_use]
     pub fn stray_kind(self, outage: Outage) -> StrayKind {
         if outage.witnesses < 2 || self.is_longest_log {
@@ -68,14 +73,15 @@ impl Elections {
     }
 }
 
-/// A follower's log, and the offset to which its leader's lineage would truncate it.
+/// A follower's log, and the offset `from` which it diverges from the leader's log.
 #[derive(Clone, Debug)]
 pub struct Tail<'a> {
     pub epochs: &'a [EpochStart],
     /// From the log start offset to the log end offset.
     pub log: Range<Offset>,
     pub high_watermark: Offset,
-    /// The high watermark that was saved a moment before the outage, if the log saves it that often.
+    /// The high watermark that was saved a moment before the outage, if the log saves it that
+    /// often.
     pub saved_high_watermark: Option<Offset>,
     pub from: Offset,
 }
@@ -85,10 +91,11 @@ pub struct Tail<'a> {
 pub enum Verdict {
     /// Truncate: the records were not committed.
     Discard,
-    /// Keep the records, which are committed, and have the leader removed (guarantee
-    /// `safe-truncation`).
+    /// Keep the records, which are committed, and ask the controller to replace the stale leader
+    /// (guarantee `safe-truncation`).
     RemoveLeader,
-    /// Keep the records and ask for the leadership, because the log contains the leader's.
+    /// Keep the records and ask the controller for the leadership, because this log contains all of
+    /// the leader's.
     LogComparison { leader_end: Offset },
     /// Copy the records to a stray of this kind, then truncate.
     SetAside(StrayKind),
@@ -127,8 +134,10 @@ impl Tail<'_> {
         }
     }
 
-    /// Any crash leaves records that were in flight on some replicas only. They are a possible loss
-    /// if the saved high watermark covers one, or if the outage was more than a crash (ADR 63).
+    /// Returns the kind of stray for this tail. After any crash, records that were still in flight
+    /// exist on some replicas only, which is no loss. They are a possible loss if the saved high
+    /// watermark shows one of them as committed, or if the election after the outage was not clean
+    /// (ADR 63).
     fn stray_kind(
         &self,
         elections: Elections,
@@ -153,7 +162,8 @@ impl Tail<'_> {
     }
 
     fn contains(&self, leader: &LeaderLog) -> bool {
-        // A log whose records were all deleted does not show which lineage it had.
+        // A leader's log whose records were all deleted has no last epoch, so it cannot be
+        // compared.
         let is_comparable = leader.last_epoch.is_some() || leader.log_end_offset == Offset::ZERO;
         is_comparable
             && lineage::contains(
@@ -170,7 +180,7 @@ mod tests {
     use super::*;
     use StrayKind::{PossibleLoss, Truncated};
 
-    /// Judges offsets 5 to 9 of a log that was written in epoch 1.
+    /// Decides what a follower does with offsets 5 to 9 of a log that was written in epoch 1.
     fn judge(high_watermark: i64, elections: Elections, leader: LeaderLog) -> Verdict {
         let tail = Tail {
             epochs: &[(LeaderEpoch::saturating(1), Offset::ZERO)],
@@ -221,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_handover_within_the_isr_lets_a_follower_discard_records() {
+    fn a_follower_discards_records_only_after_an_election_from_a_running_isr() {
         assert_eq!(
             judge(0, Elections::default(), leader(1, 5, 2)),
             Verdict::Discard
@@ -250,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_saved_high_watermark_tells_a_loss_from_records_in_flight() {
+    fn the_saved_high_watermark_distinguishes_lost_records_from_records_in_flight() {
         for (saved, expected) in [(5, Truncated), (6, PossibleLoss)] {
             let tail = Tail {
                 epochs: &[(LeaderEpoch::saturating(1), Offset::ZERO)],
@@ -267,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclean_election_stands_and_what_it_gave_up_is_kept() {
+    fn an_unclean_election_is_not_reversed_and_the_truncated_records_become_a_stray() {
         let mut elections = outage_until_epoch_4(2);
         elections.last_unclean_epoch = LeaderEpoch::new(4);
         assert_eq!(
@@ -282,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn controllers_that_went_back_in_time_may_have_forgotten_an_outage() {
+    fn a_follower_assumes_that_restored_controllers_may_have_forgotten_an_outage() {
         let epoch = LeaderEpoch::new(3);
         let leader = LeaderLog {
             last_epoch: epoch,

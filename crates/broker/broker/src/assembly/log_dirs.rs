@@ -1,9 +1,10 @@
-//! Opens the log directories, and decides which copy counts if several hold one partition (ADR 47).
+//! Opens the log directories, and decides which log to use if several directories have one for the
+//! same partition (ADR 47).
 //!
 //! # Invariants
-//! * A copy in a directory that the metadata rules out never wins over one that it names (guarantee
-//!   `stale-disks-detected`).
-//! * Only the source of an interrupted move is deleted. Any other losing copy becomes a stray
+//! * A log in a directory that the metadata rules out is never preferred to a log in a directory
+//!   that the metadata names (guarantee `stale-disks-detected`).
+//! * Only the source of an interrupted move is deleted. Any other duplicate log becomes a stray
 //!   (guarantee `no-unrequested-deletion`).
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
@@ -23,13 +24,14 @@ use crate::{
 };
 
 /// Opens the log directories and checks their cluster id, or adopts that id if none is configured.
-/// Those with an I/O error are left out, unless all have one.
+/// A directory with an I/O error is skipped, unless all directories have one.
 pub(super) fn open_all(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedDir)>, StartError> {
     let mut all: Vec<(LogDir, OpenedDir)> = Vec::new();
     let count = config.log_dirs.len() + config.unusable_dirs.len();
     for dir in std::mem::take(&mut config.log_dirs) {
         if count > 1 {
-            // A disk that hangs stops the start here.
+            // Log the path first, so that an operator can tell which disk hangs if startup stops
+            // here.
             info!(path = %dir.path.display(), "opening log directory");
         }
         let opened =
@@ -49,8 +51,8 @@ pub(super) fn open_all(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedD
             .as_ref()
             .is_some_and(|remote| remote.restore.is_some());
         if restores && opened.cluster_id.is_none() {
-            // These logs are the lost cluster's. They have the topic ids of the restored one, and may
-            // have records that the backup lacks.
+            // A restore found logs of the lost cluster. They have the same topic ids as the
+            // restored topics, and may have records that the backup lacks, so keep them as strays.
             for (topic, id) in log_dir.list_partitions()? {
                 log_dir.dispose(&topic, id, ottla_storage::Disposal::KeepAsStray)?;
             }
@@ -99,8 +101,8 @@ pub(super) fn prepare(disks: &Disks) -> Vec<(usize, String, PartitionId)> {
 }
 
 impl Parts {
-    /// Hands the logs of several disks to the shards, once the metadata can tell which of them count.
-    /// Returns `None` if the broker cannot start.
+    /// On a broker with several disks, waits for the metadata to resolve duplicate logs, and then
+    /// hands the recovered logs to the shards. Returns `None` if the broker cannot start.
     pub(super) async fn adopt_held_logs(
         self: &Arc<Self>,
         mut recovered: Recovered,
@@ -112,7 +114,7 @@ impl Parts {
         if (0..self.disks.len()).all(has_failed) {
             return None;
         }
-        // What such a disk holds is unknown, so the controller must treat it as absent.
+        // The contents of a failed disk are unknown, so register again without that disk.
         for number in (0..self.disks.len()).filter(|number| has_failed(*number)) {
             recovered.held.remove(&number);
             drop_disk(&self.shared, &self.disks[number], true);
@@ -134,7 +136,7 @@ impl Parts {
             .ok()
     }
 
-    /// Leaves at most one log of each partition in `held`.
+    /// Leaves at most one log of each partition in `held`, and keeps the duplicates as strays.
     fn set_aside_duplicates(
         &self,
         image: &Image,
@@ -170,7 +172,8 @@ impl Parts {
                 if let Ok(Some((log, _))) = opened {
                     log_dir.release_log(*log);
                 }
-                // Without the rename, the next start could no longer tell the copies apart.
+                // The duplicate must be renamed before the broker starts. Otherwise the next start
+                // could not tell which of the logs is current.
                 match log_dir.dispose(&topic, id, Disposal::KeepAsStray) {
                     Err(error) if !log_dir.failed() => {
                         return Err(DuplicateError::NotSetAside {
@@ -186,7 +189,7 @@ impl Parts {
         Ok(())
     }
 
-    /// Returns the one of `disks` whose copy of a partition counts, or `None` if several may.
+    /// Returns which of `disks` has the current log of a partition, or `None` if that is ambiguous.
     fn winner(&self, image: &Image, id: PartitionId, disks: &[usize]) -> Option<usize> {
         let broker_id = self.shared.config.broker_id;
         let opened = |number: &usize| &self.disks[*number].opened;
@@ -204,7 +207,8 @@ impl Parts {
             current.extend(disks.iter().filter(may_count));
         }
         match current[..] {
-            // No copy will be served as it is.
+            // None of the logs is current, so the choice is harmless. Take the disk that was
+            // registered most recently.
             [] => disks
                 .iter()
                 .copied()

@@ -24,7 +24,8 @@ use crate::{
 const HAND_OVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a controlled shutdown waits for an active controller, for example during a failover.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a broker that has handed over everything waits for the others to get the new metadata.
+/// How long a broker that has handed over all leaderships waits for the other brokers to receive
+/// the new metadata.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a stopping broker waits to be fenced.
 const FENCE_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -72,8 +73,9 @@ impl Parts {
         }
     }
 
-    /// Has the controller fence this broker, and waits until the other brokers no longer list it.
-    /// Clients would otherwise be sent to a closed port until the controller notices.
+    /// Asks the controller to fence this broker, and waits until the other brokers no longer list
+    /// it. Otherwise clients would be sent to a closed port until the controller notices the
+    /// shutdown.
     pub(crate) async fn leave(&self) {
         let controller_client = &self.shared.controller_client;
         let broker_id = self.shared.config.broker_id;
@@ -89,7 +91,8 @@ impl Parts {
         else {
             return;
         };
-        // Without this, the next heartbeat would unfence the broker again.
+        // Announce the shutdown in the heartbeats first, or the next heartbeat would unfence the
+        // broker again.
         controller_client.want_shutdown();
         let fence = Command::FenceBroker {
             broker_id,

@@ -76,13 +76,13 @@ impl Parts {
                 .filter(|_| self.disks.len() > 1)
                 .map(|opened| opened.recorded_broker_epoch)
                 .collect(),
-            // The controller link fills this in for each attempt.
+            // The controller client fills in the offline directories for each attempt.
             offline_directories: Vec::new(),
         });
     }
 
-    /// Recovers the logs of the disks that `recovered` lacks, and hands them to the shards. Blocks, and
-    /// retries transient errors until `stop` is cancelled.
+    /// Recovers the logs of the disks that `recovered` lacks, and hands them to the shards. Blocks,
+    /// and retries transient errors until `stop` is cancelled.
     pub(crate) fn recover(
         &self,
         stop: &CancellationToken,
@@ -98,7 +98,7 @@ impl Parts {
             let number = disk.number;
             let log_dir = &*disk.log_dir;
             match recovery::recover(config, number, log_dir, router, clock, stop, recovered) {
-                // The other disks go on without this one.
+                // This disk has failed. Skip it, and recover the remaining disks.
                 Err(_) if log_dir.failed() && self.disks.len() > 1 => {
                     recovered.disks += 1;
                     Ok(())
@@ -139,8 +139,8 @@ impl Parts {
         }
     }
 
-    /// Puts the static settings that other nodes need into the metadata, before any client is served.
-    /// Retries until it succeeds.
+    /// Publishes in the metadata this broker's internal topics and the static configs that other
+    /// nodes need, before any client is served. Retries until it succeeds.
     async fn declare_settings(&self) {
         let controller_client = &self.shared.controller_client;
         let config = &self.shared.config;
@@ -222,7 +222,8 @@ impl Parts {
         let mut lost = Vec::new();
         let mut unwritten = Vec::new();
         for (id, record) in image.partitions_of(broker_id) {
-            // Without that proof, the log may never have been created.
+            // The disk may have proof that the missing log had records. Without such proof, the log
+            // may never have been created.
             let had_records = || self.disks.iter().any(|disk| disk.log_dir.has_vanished(id));
             let is_electable = record.isr().contains(&broker_id)
                 || (record.restore_may_have_ended() && had_records())
@@ -232,7 +233,7 @@ impl Parts {
                     .absent_logs()
                     .iter()
                     .any(|log| log.broker_id == broker_id);
-            // The log of an imported partition may still have its name as a stray.
+            // The log of a partition that is being imported may still be in its stray directory.
             let awaits_import = has_strays && record.inherited().imported_from.is_some();
             // The log of an offline replica may be intact on a disk that is absent.
             let is_awaited = awaits_import || record.is_offline_on(broker_id);
@@ -253,11 +254,10 @@ impl Parts {
                 error!(%topic, partition = %id.partition,
                     "partition directory is missing: its records are lost unless another replica has them");
                 if had_records() {
-                    &mut lost
+                    lost.push(id);
                 } else {
-                    &mut missing
+                    missing.push(id);
                 }
-                .push(id);
             }
         }
         let metrics = &self.shared.metrics;

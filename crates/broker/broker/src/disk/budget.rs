@@ -1,7 +1,8 @@
-//! The share of a disk's time that background work may take while acknowledgements wait for that disk.
+//! Limits background work to a share of a disk's time while acknowledgements wait for that disk.
 //!
-//! Syncs after a roll, deletions and compaction all draw on it (ADR 61). Each stops doing so once it is
-//! overdue, so the budget spreads bursts and builds up no backlog. The directories of large topics draw on it too.
+//! The budget applies to syncs of rolled segments, deletions, compaction (ADR 61) and the
+//! directories of large topics. Syncs, deletions and compaction ignore it once they are overdue, so
+//! it spreads out bursts without building up a backlog.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -10,14 +11,14 @@ use std::{
 
 use crate::clock::Clock;
 
-/// Background work gets one part in this many.
+/// Background work may use one in this many parts of the disk's time.
 const PARTS: u64 = 4;
-/// For how long after a commit more of them are expected.
+/// How long background work stays limited after a sync that acknowledgements waited for.
 const ACTIVE_MICROS: u64 = 1_000_000;
 /// The longest pause, so that one stall of the disk does not cause a longer one.
 const PAUSE_MICROS_MAX: u64 = 100_000;
 
-/// Times are those of [`Clock::micros`].
+/// The disk time that background work has used. All times are in microseconds of [`Clock::micros`].
 #[derive(Default)]
 pub(crate) struct Budget {
     limited_until: AtomicU64,
@@ -25,12 +26,14 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
+    /// Records a sync that acknowledgements wait for, which limits background work for a while.
     pub(crate) fn on_commit(&self, now: u64) {
         self.limited_until
             .store(now + ACTIVE_MICROS, Ordering::Relaxed);
     }
 
-    /// Returns whether more commits are expected.
+    /// Returns whether background work is limited, because acknowledgements recently waited for a
+    /// sync.
     pub(crate) fn is_limited(&self, now: u64) -> bool {
         now < self.limited_until.load(Ordering::Relaxed)
     }
@@ -50,8 +53,8 @@ impl Budget {
         Duration::from_micros(spend(before) - now)
     }
 
-    /// Charges a step that began at `begun`, and parks this thread for the pause. In the simulator a step
-    /// takes no time, and so has no pause.
+    /// Charges a step that began at `begun`, and parks this thread for the pause. In the simulator
+    /// a step takes no time, and so has no pause.
     pub(crate) fn pause_after(&self, clock: &Clock, begun: u64) {
         let now = clock.micros();
         if now > begun {
@@ -65,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_background_work_together_gets_a_quarter_beside_commits() {
+    fn all_background_work_gets_a_quarter_of_the_disk_while_producers_wait_for_syncs() {
         let budget = Budget::default();
         let pause = |begun, now| budget.charge(begun, now).as_micros();
         assert_eq!(pause(0, 100), 0);

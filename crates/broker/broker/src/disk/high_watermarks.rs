@@ -1,4 +1,5 @@
-//! Saves high watermarks in the background, soon after they move (ADR 63). No request waits for that.
+//! Saves high watermarks in the background, soon after they move (ADR 63). No request waits for
+//! that.
 
 use std::{
     sync::{Arc, Weak, atomic::Ordering::SeqCst},
@@ -25,7 +26,8 @@ pub(crate) struct MovedHighWatermarks {
 }
 
 impl MovedHighWatermarks {
-    /// Notes that the replica has published a higher high watermark. Takes a lock only once per write.
+    /// Records that the replica has published a higher high watermark. Only the first call between
+    /// two writes takes a lock.
     #[inline]
     pub(crate) fn add(&self, replica: &Arc<PartitionHandle>) {
         if !replica.is_high_watermark_unsaved.swap(true, SeqCst) {
@@ -34,7 +36,7 @@ impl MovedHighWatermarks {
         }
     }
 
-    /// Saves the high watermarks to `log_dir` until that fails.
+    /// Keeps saving the advanced high watermarks to `log_dir`, until the log directory fails.
     pub(crate) async fn save(&self, log_dir: &Arc<LogDir>, pool: &WorkerPool, clock: &Clock) {
         while !log_dir.failed() {
             self.has_work.notified().await;

@@ -1,6 +1,6 @@
-//! Admits a disk's large flushes to its flush pool, so that a small sync finds only a short queue at
-//! the device (guarantee `tenant-fairness`), and tells waiting in that queue from a hang (guarantee
-//! `slow-nodes-demoted`).
+//! Limits the large flushes that run on a disk at once, so that a small sync finds only a short
+//! queue at the device (guarantee `tenant-fairness`). Also tracks their progress, to distinguish a
+//! busy disk from a stalled one (guarantee `slow-nodes-demoted`).
 
 use std::sync::Arc;
 
@@ -16,9 +16,10 @@ use crate::{
     worker_pool::{Job, WorkerPool},
 };
 
-/// For how long a call may wait behind large flushes before it hangs nevertheless.
+/// How much of an operation's wait can be attributed to queueing behind large flushes. Any longer
+/// wait counts towards a stall.
 const QUEUED_MS_MAX: u64 = 10_000;
-/// The largest window of a disk, as a multiple of the smallest.
+/// The maximum size of a disk's flush window, as a multiple of its minimum size.
 const GROWTH_MAX: usize = 64;
 
 pub(crate) struct LargeFlushes {
@@ -63,8 +64,8 @@ impl LargeFlushes {
         }
     }
 
-    /// Runs a flush of `bytes` on the pool. A large one first waits for room in the window.
-    /// `job` calls its argument between two syncs.
+    /// Runs a flush of `bytes` on the pool. A large flush first waits until it fits into the disk's
+    /// window. `job` must call its argument after each sync, to report progress.
     pub(crate) fn submit(
         self: &Arc<Self>,
         clock: &Clock,
@@ -84,7 +85,8 @@ impl LargeFlushes {
             }
         };
         let job = Box::new(move || job(&on_sync));
-        // One administrator may have created the topics of all applications.
+        // Share the disk among a tenant's topics too, because one administrator may have created
+        // the topics of all applications.
         let flush = Flush {
             topic_id,
             bytes,
@@ -97,17 +99,18 @@ impl LargeFlushes {
         self.admit(clock);
     }
 
-    /// Returns whether a flush is so far beyond the window that it must write in steps, as for a huge batch.
+    /// Returns whether a flush is so far beyond the window that it must write in steps, as for a
+    /// huge batch.
     pub(crate) fn is_oversized(&self, bytes: usize) -> bool {
         bytes >= self.bytes_min && self.state.lock().is_oversized(bytes)
     }
 
-    /// Returns whether a flush of `bytes` would find others waiting for room in the window.
+    /// Returns whether a flush of `bytes` would have to queue behind other large flushes.
     pub(crate) fn is_congested_for(&self, bytes: usize) -> bool {
         bytes >= self.bytes_min && self.has_backlog()
     }
 
-    /// Returns whether a flush waits for room in the window.
+    /// Returns whether any large flush is queued.
     pub(crate) fn has_backlog(&self) -> bool {
         self.state.lock().queue.has_waiting()
     }
@@ -117,7 +120,8 @@ impl LargeFlushes {
         self.state.lock().last_progress = now;
     }
 
-    /// Returns the part of a call's wait that the progress of large flushes does not explain.
+    /// Returns how much of an operation's `waiting_ms` counts towards a stall. Time during which
+    /// large flushes made progress does not count, up to [`QUEUED_MS_MAX`].
     pub(crate) fn unexplained_ms(&self, waiting_ms: u64, now: MonotonicMs) -> u64 {
         let quiet_ms = now.ms_since(self.state.lock().last_progress);
         quiet_ms.clamp(waiting_ms.saturating_sub(QUEUED_MS_MAX), waiting_ms)
@@ -126,14 +130,15 @@ impl LargeFlushes {
     fn admit(self: &Arc<Self>, clock: &Clock) {
         loop {
             let mut state = self.state.lock();
-            // A tenant's first flush needs no room.
+            // Even if the window is full, each tenant may run one flush.
             let is_full = state.running_bytes >= state.window.bytes();
             state.queue.running_max = if is_full { 1 } else { usize::MAX };
             let Some((tenant, Flush { bytes, job, .. })) = state.queue.begin() else {
                 return;
             };
             let in_flight = state.running_bytes + bytes;
-            // An oversized flush has one step at the device, so others can run beside it.
+            // An oversized flush writes one step at a time. Charge only one step, so that other
+            // flushes can run beside it.
             let charged = if state.is_oversized(bytes) {
                 4 * self.bytes_min
             } else {
@@ -177,13 +182,13 @@ mod tests {
         TopicId::new(uuid::Uuid::from_u128(number)).unwrap()
     }
 
-    /// Their window begins at 800 bytes.
+    /// Returns a queue of large flushes whose window starts at 800 bytes.
     fn flushes() -> Arc<LargeFlushes> {
         Arc::new(LargeFlushes::new(Arc::new(WorkerPool::manual()), 400))
     }
 
     #[test]
-    fn small_flushes_and_other_tenants_pass_a_backlog() {
+    fn small_flushes_and_other_tenants_overtake_a_backlog_of_large_flushes() {
         let flushes = flushes();
         let (ran, order) = std::sync::mpsc::channel();
         let sizes = [("greedy", 800); 3]
@@ -207,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_topics_of_one_creator_take_turns() {
+    fn the_large_flushes_of_one_tenants_topics_take_turns() {
         let flushes = flushes();
         let (ran, order) = std::sync::mpsc::channel();
         for number in [1, 1, 1, 1, 1, 2, 2, 3] {
@@ -223,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn each_sync_of_a_large_flush_is_progress() {
+    fn each_sync_within_a_large_flush_counts_as_disk_progress() {
         for (bytes, expected) in [(10, 3_000), (500, 200)] {
             let flushes = flushes();
             let running = Arc::clone(&flushes);
@@ -236,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn only_large_flushes_excuse_a_wait_and_only_for_ten_seconds() {
+    fn a_wait_behind_progressing_large_flushes_is_no_stall_for_up_to_ten_seconds() {
         let flushes = flushes();
         for (bytes, expected) in [(10, [0, 3_000, 13_000]), (500, [0, 200, 3_000])] {
             flushes.submit(&clock(), None, topic(1), bytes, |_| {});

@@ -19,7 +19,7 @@ use crate::{
 
 #[derive(Default)]
 struct State {
-    /// Each partition's latest log start offset to persist, tagged to identify its log instance.
+    /// Each partition's latest log start offset to persist, with the generation of its log.
     pending: BTreeMap<PartitionId, (u64, Offset)>,
     writing: bool,
 }

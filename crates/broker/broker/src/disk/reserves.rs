@@ -1,4 +1,5 @@
-//! The free space that a disk keeps for the writers that matter most.
+//! The free space that a disk reserves, so that replication and internal topics can continue after
+//! producers are blocked.
 
 use ottla_config::StorageConfig;
 

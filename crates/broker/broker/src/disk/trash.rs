@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use ottla_storage::{DeletedSegment, DiskError, RemovedFile};
 use ottla_types::MonotonicMs;
 
-/// Files that are overdue by this long are freed at once.
+/// A file that should have been deleted this long ago is freed at once instead of in steps.
 const OVERDUE_MS: u64 = 10_000;
 
 /// Beyond this many segments, the oldest are freed before they are due. The limit on segments does
@@ -17,7 +17,8 @@ const SEGMENTS_MAX: usize = 100_000;
 
 #[derive(Default)]
 struct Segments {
-    /// By due time and serial number.
+    /// The deleted segments, by the time at which their files are due for removal and by serial
+    /// number.
     by_due_time: BTreeMap<(MonotonicMs, u64), DeletedSegment>,
     /// The due times by serial number, which is the order of deletion.
     by_age: BTreeMap<u64, MonotonicMs>,
@@ -50,8 +51,8 @@ impl Trash {
         }
     }
 
-    /// Frees a segment that is due by `now`, or a part of one, and returns whether more may be left.
-    /// Blocks on disk I/O.
+    /// Frees a segment that is due by `now`, or a part of one, and returns whether more may be
+    /// left. Blocks on disk I/O.
     pub(crate) fn step(&self, now: MonotonicMs) -> bool {
         let mut shrinking = self.shrinking.lock();
         self.remove_due(MonotonicMs(now.0.saturating_sub(OVERDUE_MS)));
@@ -88,7 +89,8 @@ impl Trash {
         has_removed
     }
 
-    /// Keeps a segment for the next step. A full copy-on-write file system can refuse a removal.
+    /// Queues a segment again after its removal failed, as it can on a full copy-on-write file
+    /// system.
     fn retry(&self, segment: DeletedSegment, error: &DiskError) {
         tracing::warn!(%error, "could not remove a deleted segment");
         self.put(vec![segment], MonotonicMs(0));
@@ -100,9 +102,10 @@ impl Trash {
         let (mut due, mut serial) = *all.by_due_time.first_key_value()?.0;
         if due > now {
             let oldest = all.by_age.first_key_value();
-            (serial, due) = oldest
-                .filter(|_| all.by_age.len() > self.segments_max)
-                .map(|(serial, due)| (*serial, *due))?;
+            let (oldest_serial, oldest_due) =
+                oldest.filter(|_| all.by_age.len() > self.segments_max)?;
+            serial = *oldest_serial;
+            due = *oldest_due;
         }
         all.by_age.remove(&serial);
         all.by_due_time.remove(&(due, serial))

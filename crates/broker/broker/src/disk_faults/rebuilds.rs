@@ -1,9 +1,10 @@
-//! Decides which offline replicas are copied to the broker's other disks, and to which.
+//! Decides which offline replicas are re-replicated to the broker's remaining disks, and to which
+//! disk.
 //!
 //! # Invariant
-//! A rebuild begins only if it fits beside all copies in progress, so that it does not cost the
-//! disk's other replicas their space (guarantee `disk-failure-isolation`). The rest stay offline,
-//! for the balancer to repair.
+//! A replica is re-replicated only if it fits beside all copies in progress, so that it cannot fill
+//! the disk for the replicas that are already there (guarantee `disk-failure-isolation`). Replicas
+//! that do not fit stay offline, for the balancer to repair.
 
 use std::collections::BTreeMap;
 
@@ -18,15 +19,16 @@ use crate::{
     handle::Shared,
 };
 
-/// A disk above its limit still takes a replica if it keeps this many times as much free.
+/// A disk above `ottla.balancer.disk.percent.max` still takes a small replica, if this many times
+/// the replica's size stays free.
 const SMALL_FACTOR: u64 = 1_000;
 
-/// The space of a disk that takes replicas, in bytes.
+/// The free space of a disk that accepts replicas, in bytes.
 #[derive(Clone, Copy)]
 struct Room {
-    /// What is free above the reserve, once all copies in progress have ended.
+    /// The bytes that will be free above the reserve once all copies in progress have ended.
     free: u64,
-    /// The part of that which lies above `ottla.balancer.disk.percent.max`.
+    /// The part of `free` that must stay unused to respect `ottla.balancer.disk.percent.max`.
     spare: u64,
 }
 
@@ -49,8 +51,8 @@ impl Room {
     }
 }
 
-/// Chooses a disk for each of the `lost` replicas that needs one, and removes those that get none.
-/// Returns how many lack space, or `None` if the controller did not respond.
+/// Chooses a disk for each of the `lost` replicas that needs one, and removes from `lost` the
+/// replicas that fit nowhere. Returns their number, or `None` if the controller did not respond.
 pub(super) async fn admit(
     shared: &Shared,
     disks: &Disks,
@@ -75,7 +77,8 @@ pub(super) async fn admit(
         (disk.accepts_logs() && !is_cordoned(config, image, disk.log_dir.path()))
             .then(|| Room::new(space, reserve_bytes, percent_max))
     }));
-    let (hosted, mut wishes) = (shared.registry.all(), shared.disk_choice.wishes.lock());
+    let hosted = shared.registry.all();
+    let mut wishes = shared.disk_choice.wishes.lock();
     let mut waiting = Vec::new();
     let mut chosen = BTreeMap::new();
     for (topic_id, partitions) in status.sizes {
@@ -100,7 +103,8 @@ pub(super) async fn admit(
             }
         }
     }
-    // The partitions with the fewest copies first, and of those as many as possible.
+    // Sort by ISR size and then by bytes: the partitions at the highest risk go first, and among
+    // those the smallest, so that as many as possible fit.
     waiting.sort_unstable();
     let mut credits = Vec::new();
     let mut left_out = 0;

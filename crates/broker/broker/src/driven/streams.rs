@@ -15,7 +15,7 @@ pub struct Downlink {
     kind: u32,
 }
 
-/// What the leader's end of a replica stream has for its follower.
+/// The result of polling the leader's end of a replica stream for a message.
 pub enum ToSend {
     Message(LeaderMessage),
     /// No message is due before this time.
@@ -54,11 +54,11 @@ impl DrivenBroker {
         self.parts.peers.fetchers.wanted()
     }
 
-    /// Starts opening a stream to a leader: `lane` 0 for new appends, 1 for catching up. Returns
-    /// `None` while the leader's address is unknown or this broker is unregistered.
+    /// Starts opening a stream to a leader. `kind` is 0 for the live stream and 1 for the catch-up
+    /// stream. Returns `None` while the leader's address is unknown or this broker is unregistered.
     #[must_use]
-    pub fn connect(&self, leader: BrokerId, lane: u32) -> Option<Call> {
-        self.parts.peers.fetchers.call(leader, lane)
+    pub fn connect(&self, leader: BrokerId, kind: u32) -> Option<Call> {
+        self.parts.peers.fetchers.call(leader, kind)
     }
 
     /// Handles a follower's handshake at the leader. Returns `None` if the leader rejects it.

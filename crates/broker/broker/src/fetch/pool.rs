@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //! * A fetch whose records are all cached never enters the queue of a disk.
-//! * Any other gets one slice at one disk, and stops waiting if that disk hangs (guarantees
-//!   `disk-failure-isolation`, `majority-stays-writable`).
+//! * Any other fetch gets one time slice on one disk, and stops waiting if that disk hangs
+//!   (guarantees `disk-failure-isolation`, `majority-stays-writable`).
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -22,7 +22,7 @@ use crate::{
     view::PartitionHandle,
 };
 
-/// What the jobs of one read share.
+/// The plans and limits of one fetch, shared by the pool jobs that read for it.
 struct Planned {
     plans: Vec<ReadPlan>,
     limits: ReadLimits,
@@ -33,7 +33,7 @@ impl Planned {
         read_all(&self.plans, &self.limits, disk)
     }
 
-    /// Returns the result for a job that the pool has not run.
+    /// Returns the result for a read that the pool dropped, as it does during shutdown.
     fn abandoned(&self) -> Read {
         Read {
             results: vec![Err(FetchError::ShuttingDown); self.plans.len()],
@@ -41,8 +41,9 @@ impl Planned {
         }
     }
 
-    /// Picks the partition that a slice begins with, pseudo-randomly. A client whose limits let all
-    /// partitions fit into a response has no reason to rotate them itself.
+    /// Picks pseudo-randomly the partition that is read first in a time slice, so that no partition
+    /// starves. Clients rotate their partitions only if a response is cut short by their own
+    /// limits.
     fn first_of_slice(&self) -> usize {
         let readable = (0..self.plans.len()).filter(|at| self.plans[*at].reader().is_some());
         let readable = Vec::from_iter(readable);
@@ -83,7 +84,8 @@ impl BrokerHandle {
         }
     }
 
-    /// Repeats a read with one slice of a disk. Returns the `cached` records if it gives up waiting.
+    /// Repeats a read with one time slice of a disk. If it gives up waiting for the disk, it
+    /// returns the records that the earlier read found in the page cache, which are in `cached`.
     async fn read_slice(
         &self,
         request: &FetchRequest,
@@ -94,7 +96,8 @@ impl BrokerHandle {
         let disks = self.shared.disks();
         let disk_of = |at: usize| disks.get(handles[at].as_ref()?.disk());
         let first = planned.first_of_slice();
-        // A disk whose writes hang may still read, so it is tried if there is nothing else to return.
+        // A disk whose writes hang may still serve reads, so try it if the response would otherwise
+        // be empty.
         let has_records = cached
             .results
             .iter()
@@ -144,7 +147,8 @@ impl BrokerHandle {
         cached
     }
 
-    /// Returns the error for a consumer whose read has been overtaken by the metadata.
+    /// Returns the error for a consumer whose partition has got another leader, or lost this
+    /// follower, while the read waited for the disk.
     fn sends_back(
         &self,
         request: &FetchRequest,

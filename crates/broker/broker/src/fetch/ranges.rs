@@ -19,16 +19,19 @@ use crate::{
     view::{PartitionHandle, View, Waiter},
 };
 
-/// How long a read waits for the bucket. The download goes on for the next one.
+/// How long a read waits for the bucket. The download continues after the timeout, so that the next
+/// read finds it cached.
 const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
-/// The most records that a network thread reads itself. Each can cost a system call for its batch's header.
+/// Maximum number of records that a network thread reads itself instead of using a pool. Each
+/// record may be a batch of its own, whose header costs a system call.
 const INLINE_RECORDS_MAX: i64 = 64;
 
 /// A snapshot of a log that this broker leads.
 #[derive(Clone)]
 pub struct LeaderLog {
     pub leader_epoch: LeaderEpoch,
-    /// The log start offset up to the high watermark, or up to the last stable offset.
+    /// The offsets that the consumer may read: from the log start offset to the high watermark, or
+    /// to the last stable offset for `read_committed`.
     pub readable: Range<Offset>,
     id: PartitionId,
     isolation: Isolation,
@@ -73,9 +76,10 @@ impl BrokerHandle {
         })
     }
 
-    /// Reads the batches that overlap the non-empty `offsets`, for a consumer. The read ends early at
-    /// a segment boundary, at `max_bytes` or with the turn of `tenant` at the disk, but includes the first
-    /// batch. It may be empty if the log has changed since the snapshot, or the bucket is slow.
+    /// Reads the batches that overlap the non-empty `offsets`, for a consumer. The read ends early
+    /// at a segment boundary, at `max_bytes` or when its time slice on the disk ends, but includes
+    /// the first batch. The result may be empty if the log has changed since the snapshot, or the
+    /// bucket is slow.
     ///
     /// # Errors
     /// The offsets have left the log, or cannot be read.
@@ -219,7 +223,8 @@ fn with_headers(fetched: FetchedPartition) -> Result<RangeRead, FetchError> {
 }
 
 impl LogWatch {
-    /// Returns a future that completes at the first change after this call, or earlier.
+    /// Returns a future that completes when any watched partition changes after this call. It may
+    /// also complete spuriously.
     pub fn changed(&self) -> impl Future<Output = ()> {
         for (slot, partition) in self.partitions.iter().enumerate() {
             partition.register(&self.waiter, slot);

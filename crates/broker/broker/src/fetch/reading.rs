@@ -22,9 +22,11 @@ const INLINE_PARTITIONS_MAX: usize = 16;
 /// Up to this size, copying a partition's records is cheaper than a separate `sendfile` call.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 
-/// A fetch stops reading from the disk after this time, so that others get their turn.
+/// The length of a fetch's time slice on a disk. The fetch then stops reading, so that other
+/// fetches get their turn.
 const SLICE_MS: u64 = 50;
-/// Or after this many bytes, so that they are still cached when they are sent.
+/// A fetch's time slice on a disk also ends after this many bytes, so that they are still in the
+/// page cache when they are sent.
 const SLICE_BYTES: usize = 8 << 20;
 
 /// The per-partition results of a read, in request order.
@@ -59,36 +61,37 @@ impl ReadLimits {
     }
 }
 
-/// Where the records go.
+/// How fetched records reach the reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Delivery {
-    /// Into memory, with their CRCs checked.
+    /// The records are copied into memory, and their CRCs are checked.
     Copied,
-    /// To a socket.
+    /// The records are sent to a socket, usually with `sendfile`.
     Sent,
 }
 
-/// How far a read may wait for the disk.
+/// Whether and for how long a read may wait for the disk.
 pub(super) enum DiskAccess {
     Forbidden,
     Slice(DiskSlice),
     Unlimited,
 }
 
-/// One turn of a fetch at a disk.
+/// The time slice in which one fetch may read from one disk.
 pub(super) struct DiskSlice {
     /// The index of the partition that is read first.
     first: usize,
     /// The sorted indexes of the partitions to read from this disk.
     partitions: Vec<usize>,
     clock: Clock,
-    /// Set by the first read, which is thus always allowed.
+    /// When the slice ends. The first read starts the timer, so that read is always allowed.
     ends: Option<MonotonicMs>,
     bytes: usize,
 }
 
 impl DiskAccess {
-    /// See the fields of [`DiskSlice`].
+    /// Creates a time slice for reading `partitions`, given as sorted indexes into the request.
+    /// Reading begins at the index `first`.
     pub(super) fn slice(clock: Clock, first: usize, partitions: Vec<usize>) -> DiskAccess {
         DiskAccess::Slice(DiskSlice {
             first,
@@ -147,7 +150,8 @@ pub(super) fn is_inline(plans: &[ReadPlan], limits: &ReadLimits) -> bool {
         })
 }
 
-/// Reads the partitions in order until the byte limit is used up. A slice begins at its first one.
+/// Reads the partitions in order until the byte limit is used up. With a time slice on a disk, it
+/// starts at the slice's first partition and wraps around.
 pub(super) fn read_all(plans: &[ReadPlan], limits: &ReadLimits, disk: &mut DiskAccess) -> Read {
     let mut start = 0;
     let mut read_ahead_bytes = 0;
@@ -182,7 +186,8 @@ struct Reading<'a> {
     /// The number of partitions that have got records. Only the first may exceed the limits, by one
     /// batch (KIP-74).
     served: usize,
-    /// Each partition's part of one slice, so that small fetches do not make small disk reads.
+    /// How far to read ahead in each partition: an equal share of [`SLICE_BYTES`]. It keeps small
+    /// fetches from causing small disk reads.
     read_ahead_bytes: usize,
     read: Read,
 }
@@ -234,7 +239,8 @@ impl Reading<'_> {
         } else if self.read.cold.is_empty() || reader.is_newest(offset) {
             without_waiting(|| self.read_records(reader, offsets, limit, None))
         } else {
-            // Each miss starts a little I/O, so a lagging consumer gets no second attempt.
+            // An earlier partition already missed the page cache. Do not try further old records,
+            // because even a non-blocking miss starts some disk I/O.
             Err(needs_disk())
         };
         let read = read.and_then(|(records, next_offset)| {
@@ -294,7 +300,8 @@ impl Reading<'_> {
             }
             None if !slice.is_cached(0..slice.len) => return Err(needs_disk()),
             None if slice.is_newest() => slice,
-            // Older pages may have come from the disk unchecked, by read-ahead.
+            // The kernel's read-ahead may have loaded older pages from the disk without a CRC
+            // check, so check them now.
             None => reader.checked(&slice)?,
         };
         let next_offset = slice.next_offset;

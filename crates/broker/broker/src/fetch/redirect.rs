@@ -24,9 +24,11 @@ use crate::{
     view::{PartitionHandle, View},
 };
 
-/// How long a broker with stale metadata keeps idle consumers. It outlasts a controller election.
+/// How long a broker with stale metadata lets idle consumers wait before sending them elsewhere. It
+/// is longer than a controller election takes.
 const STALE_MAX: Duration = Duration::from_secs(5);
-/// How long a leader with stale metadata then waits for its followers to confirm that it still leads.
+/// How long a leader with stale metadata waits for its followers to confirm that it still leads,
+/// before it sends idle consumers away.
 const CONFIRMATION_LIMIT: Duration = Duration::from_secs(1);
 
 /// How long a follower keeps its page cache after a consumer's fetch (ADR 42).
@@ -75,8 +77,9 @@ impl BrokerHandle {
             .is_some_and(|staleness| staleness.age >= STALE_MAX)
     }
 
-    /// Sends an idle consumer away from a leader that may have been replaced unawares: it has lost the
-    /// controller, and its followers no longer confirm it (guarantee `majority-stays-writable`).
+    /// Fails an idle consumer's fetch if this leader may have been replaced without knowing it: it
+    /// has lost contact with the controller, and its followers no longer confirm it (guarantee
+    /// `majority-stays-writable`).
     pub(super) async fn release_if_deposed(
         &self,
         request: &FetchRequest,
@@ -101,7 +104,8 @@ impl BrokerHandle {
             .zip(responses)
             .map(|(handle, response)| async move {
                 let view = handle.as_ref()?.view.load();
-                // Without followers nobody could confirm it, and nobody is likely to have replaced it.
+                // Skip a leader that is alone in the ISR: no follower could confirm it, and none is
+                // likely to have replaced it.
                 let may_be_deposed = view.role == ReplicaRole::Leader && view.isr.len() > 1;
                 if may_be_deposed
                     && !self
@@ -116,8 +120,9 @@ impl BrokerHandle {
         Box::pin(futures::future::join_all(checks)).await;
     }
 
-    /// Records the partitions that were read from followers, and sends the consumer back where it
-    /// may be waiting at a replica that has left the ISR unawares.
+    /// Updates the metrics and the page cache timers of the partitions that were read as a
+    /// follower. With long-stale metadata, also sends an idle consumer back to the leader, because
+    /// this replica may have left the ISR without knowing it.
     pub(super) fn finish_follower_reads(
         &self,
         handles: &[Option<Arc<PartitionHandle>>],
@@ -149,8 +154,9 @@ fn preferred_replica(
     partition: &FetchPartition,
     is_near: impl Fn(BrokerId) -> bool,
 ) -> Option<BrokerId> {
-    // The ISR has every record below the high watermark. After compaction it may lack an older
-    // epoch, and would then send the consumer back forever.
+    // Redirect only positions that every in-sync follower can serve: up to the high watermark, and
+    // in the current epoch. A follower may have compacted an older epoch away, and would send the
+    // consumer back to the leader forever.
     let has_old_epoch = partition
         .last_fetched_epoch
         .is_some_and(|epoch| epoch < view.leader_epoch);
@@ -220,8 +226,9 @@ mod tests {
     }
 
     #[test]
-    fn the_preferred_replica_is_near_in_sync_and_has_the_offset() {
-        // Broker 3 has deleted the first records, 4 is out of sync and 5 has made no offer.
+    fn the_preferred_replica_is_in_the_consumers_rack_in_sync_and_has_the_offset() {
+        // Broker 3 has deleted the first records, broker 4 is out of sync, and broker 5 does not
+        // offer to serve consumers.
         let offers = [(2, 0), (3, 10), (4, 0)];
         let offers = offers.map(|(id, from)| (BrokerId(id), Offset::saturating(from)));
         let view = View {
@@ -255,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_replica_names_the_leader_unless_it_is_the_leader() {
+    fn a_failed_replica_sends_consumers_to_the_leader_unless_it_is_the_leader() {
         let view = View {
             role: ReplicaRole::Offline,
             leader: Some((BrokerId(1), LeaderEpoch::ZERO)),

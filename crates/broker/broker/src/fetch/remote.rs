@@ -18,7 +18,7 @@ use crate::{
     view::View,
 };
 
-/// The partitions for which one fetch waits for the bucket at a time.
+/// Maximum number of partitions that one fetch downloads from the bucket concurrently.
 const DOWNLOADS_MAX: usize = 16;
 
 type Downloaded = Result<RemoteChunk, FetchError>;
@@ -27,12 +27,12 @@ type Downloaded = Result<RemoteChunk, FetchError>;
 #[derive(Default)]
 pub(super) struct Downloads {
     running: Option<FuturesUnordered<BoxFuture<'static, (usize, Downloaded)>>>,
-    /// `None` while one is running.
+    /// The result of each started download, or `None` while it is still running.
     results: BTreeMap<usize, Option<Downloaded>>,
 }
 
 impl Downloads {
-    /// Gives the plans their chunks where these have arrived, and begins further downloads.
+    /// Adds the downloaded chunks to their plans, and starts further downloads.
     pub(super) fn advance(
         &mut self,
         broker: &BrokerHandle,
@@ -79,7 +79,8 @@ impl Downloads {
 }
 
 impl BrokerHandle {
-    /// Returns what is needed to read a partition's remote log. The topic's owner pays for downloads.
+    /// Returns what is needed to read a partition's log in the bucket. Downloads are charged to the
+    /// topic's owner.
     pub(crate) fn remote_source(
         &self,
         id: PartitionId,
@@ -110,7 +111,8 @@ impl BrokerHandle {
     }
 }
 
-/// Puts the batches of `chunk` that overlap `offsets` and fit `limit` into `response`, without copying.
+/// Puts the batches of `chunk` that overlap `offsets` and fit `limit` into `response`, without
+/// copying.
 pub(super) fn fill(
     response: &mut FetchedPartition,
     chunk: &RemoteChunk,

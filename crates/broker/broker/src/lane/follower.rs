@@ -41,7 +41,7 @@ pub(crate) struct SendQueue {
 impl SendQueue {
     pub(crate) fn new(lane: u32, encoding: Encoding) -> SendQueue {
         SendQueue {
-            is_live: lane == 0,
+            is_live: lane == super::LIVE_STREAM,
             encoding,
             credit: AtomicU64::new(0),
             outbound: Mutex::default(),
@@ -114,7 +114,7 @@ impl CreditGuard {
         }
     }
 
-    /// Returns the credit now instead.
+    /// Returns the frame's credit to the leader now, instead of when the guard is dropped.
     pub(crate) fn release(&mut self) {
         if let Some(out) = self.out.take() {
             out.return_credit(self.bytes);

@@ -1,14 +1,15 @@
-//! The shards that share one set of partitions, and which of them owns each.
+//! A shard group: the shards that share one set of partitions, and which shard owns each partition.
 //!
-//! With a single disk, a group is one shard. With several, it has one more for each disk, so that a
-//! call that hangs blocks only the replicas of its disk (guarantee `disk-failure-isolation`). The
-//! home shard then has no files: it owns the partitions without a directory, and chooses their
-//! disks.
+//! With a single disk, a group is one shard, called the home shard. With several disks, it has an
+//! additional shard for each disk, so that a hanging system call blocks only the replicas of that
+//! disk (guarantee `disk-failure-isolation`). The home shard then has no files: it owns the
+//! partitions that have no directory yet, and chooses their disks.
 //!
 //! # Invariants
 //! * A partition's messages reach its owners in the order in which they were posted.
-//! * All shards get the messages for every partition in the same order. So a partition arrives at a
-//!   shard that has handled all those that its last owner has.
+//! * All shards receive broadcast messages in the same order. So when a partition is handed over,
+//!   its new shard handles every broadcast that the old shard had handled before the partition
+//!   arrives.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +32,7 @@ pub(crate) enum Member {
     Disk(usize),
 }
 
-/// The owner of each partition that is not at home.
+/// The owning shard of each partition that the home shard does not own.
 #[derive(Default)]
 struct Owners(BTreeMap<PartitionId, Member>);
 
@@ -58,7 +59,7 @@ impl Owners {
 
 pub(crate) struct ShardGroup {
     home: Arc<Mailbox>,
-    /// Empty with a single disk.
+    /// The mailbox of each disk's shard. Empty if the broker has a single disk.
     by_disk: Vec<Arc<Mailbox>>,
     /// Held while a message is posted, unless the group is one shard.
     owners: Mutex<Owners>,
@@ -97,12 +98,14 @@ impl ShardGroup {
         self.owners.lock().of(id)
     }
 
-    /// Returns whether the broker has several disks, and none has the partition or is about to.
+    /// Returns whether the broker has several disks, and the partition is not assigned to any of
+    /// them.
     pub(crate) fn has_no_disk(&self, id: PartitionId) -> bool {
         !self.is_one_shard() && self.owner(id) == Member::Home
     }
 
-    /// Posts a message to the owners of its partitions. A recovered log goes to the shard of its disk.
+    /// Posts a message to the owners of its partitions. A recovered log goes to the shard of its
+    /// disk.
     pub(crate) fn post(&self, input: Input) {
         if self.is_one_shard() {
             return self.home.post(input);
@@ -148,7 +151,8 @@ impl ShardGroup {
         if self.is_one_shard() {
             return self.home.admit(produces);
         }
-        let (owners, mut rejected) = (self.owners.lock(), Vec::new());
+        let owners = self.owners.lock();
+        let mut rejected = Vec::new();
         for (owner, produces) in owners.split(produces, |produce| produce.id) {
             rejected.extend(
                 self.mailbox(owner)
@@ -182,24 +186,25 @@ impl ShardGroup {
             .post_rejected(BatchTarget::Id(id), batch, is_known);
     }
 
-    /// Tells the shards of all disks about a rejected batch, because any may get its partition
-    /// (guarantee `idempotent-writes`).
+    /// Tells the shards of all disks about a rejected batch, because its partition has no disk yet
+    /// and may go to any of them (guarantee `idempotent-writes`).
     pub(crate) fn share_rejected(&self, id: PartitionId, batch: BatchSequence) {
         for mailbox in &self.by_disk {
             mailbox.post_rejected(BatchTarget::Id(id), batch, false);
         }
     }
 
-    /// Passes partitions and their queued messages to another shard, which gets [`Input::Arrived`]
-    /// first. Call this between two rounds of `from`. Does nothing unless `pack` returns true: it
-    /// learns whether `from` has handled all messages that went to every shard.
+    /// Hands partitions and their queued messages over to another shard, which gets
+    /// [`Input::Arrived`] first. Call this between two rounds of `from`. `pack` is told whether
+    /// `from` has handled all broadcast messages, and cancels the handover by returning false.
     pub(crate) fn hand_over(
         &self,
         (from, to): (Member, Member),
         ids: &BTreeSet<PartitionId>,
         pack: &mut dyn FnMut(bool) -> bool,
     ) {
-        let (mut owners, from) = (self.owners.lock(), self.mailbox(from));
+        let mut owners = self.owners.lock();
+        let from = self.mailbox(from);
         if pack(!from.has_input_for_all()) {
             ids.iter().for_each(|id| owners.set(*id, to));
             let mut batch = from.extract(ids);

@@ -152,7 +152,7 @@ pub(crate) struct RunningPass {
     pub(crate) started: MonotonicMs,
     /// The pass's I/O, against its share of the cleaner's rate limit.
     pub(crate) meter: RateMeter,
-    /// That share at the last throttled step, in bytes per second.
+    /// The rate limit that applied to this pass at its last throttled step, in bytes per second.
     pub(crate) rate: Option<u64>,
 }
 
@@ -161,7 +161,7 @@ pub(crate) struct Switch {
     pub(crate) id: PartitionId,
     pub(crate) target: usize,
     pub(crate) copy: LogCopy,
-    /// Gets the copy back. The partition's handle shows whether the replica has moved.
+    /// Returns the copy to the sender. The partition's handle shows whether the replica has moved.
     pub(crate) reply: oneshot::Sender<(LogCopy, Result<(), LogDirError>)>,
 }
 
@@ -219,7 +219,8 @@ pub(crate) enum Input {
     StreamDown {
         leader: BrokerId,
     },
-    /// Frames and changes of links were dropped while the shard was blocked.
+    /// Frames, and changes in the state of replica streams, were dropped while the shard was
+    /// blocked.
     FramesLost,
     Flushed {
         id: PartitionId,
@@ -233,7 +234,7 @@ pub(crate) enum Input {
         overlapped: bool,
         micros: u64,
     },
-    /// One of those results, for a partition that has gone to another shard.
+    /// The result of a journal sync for one partition that has since been handed to another shard.
     Committed {
         id: PartitionId,
         done: CommitDone,
@@ -288,12 +289,12 @@ pub(crate) enum Input {
     Kill,
 }
 
-/// Whom an [`Input`] concerns.
+/// The partitions that an [`Input`] applies to.
 enum Scope {
     Partition(PartitionId),
-    /// Every partition of every shard.
+    /// Every partition of every shard: the input is broadcast.
     All,
-    /// One shard, or the partitions that it lists.
+    /// One shard as a whole, or several partitions that the input lists.
     Other,
 }
 
@@ -353,7 +354,7 @@ impl Input {
         matches!(self.scope(), Scope::All)
     }
 
-    /// Returns the part of the message that is for these partitions alone, and the rest.
+    /// Splits the message into the part that is only for the partitions in `ids`, and the rest.
     pub(super) fn split(self, ids: &BTreeSet<PartitionId>) -> [Option<Input>; 2] {
         match self {
             Input::Frames(all) => {

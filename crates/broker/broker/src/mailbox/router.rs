@@ -13,7 +13,7 @@ use super::{Input, Mailbox, ShardGroup};
 
 pub(crate) struct Router {
     groups: Vec<Arc<ShardGroup>>,
-    /// Of every shard, by its number: group by group, in the order of their members.
+    /// The mailbox of every shard, by shard number. Shards are numbered group by group.
     mailboxes: Vec<Arc<Mailbox>>,
     /// The number of blocked shards.
     blocked: AtomicUsize,
@@ -78,7 +78,7 @@ impl Router {
         group_of(id, self.groups.len())
     }
 
-    /// Returns an empty list for each group, with room for an even share of `items`.
+    /// Returns an empty list for each shard group, with capacity for an even share of `items`.
     pub(crate) fn lists_by_group<T>(&self, items: usize) -> SmallVec<[Vec<T>; 4]> {
         let share = items.div_ceil(self.groups.len());
         self.groups

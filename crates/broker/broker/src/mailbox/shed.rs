@@ -1,7 +1,8 @@
 //! Keeps the mailbox of a blocked shard small, however long the shard stays blocked.
 //!
 //! # Invariant
-//! To the shard, the result is like a network that lost frames and a late metadata snapshot.
+//! The shard cannot tell the result from a network that lost frames, followed by a late metadata
+//! snapshot.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -10,7 +11,8 @@ use ottla_types::{BrokerId, PartitionId};
 
 use super::{Batch, input::Input};
 
-/// Of the inputs with one key, only the last matters.
+/// Identifies inputs that supersede each other: of several with the same key, only the last is
+/// kept.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     Subscribe(PartitionId, BrokerId),
@@ -19,17 +21,19 @@ enum Key {
     SpaceChanged,
 }
 
-/// Merges and removes inputs. Returns those removed, which must not be dropped under a lock.
+/// Merges and removes queued inputs. Returns the removed inputs, which the caller must drop after
+/// releasing the mailbox's lock.
 pub(super) fn shed(batch: &mut Batch) -> Vec<Input> {
-    // Every retry is rejected again, and must not crowd out the rejections of other batches
-    // (guarantee `idempotent-writes`).
+    // Deduplicate the rejections. Each retry of a batch is rejected again, and must not crowd out
+    // the rejections of other batches (guarantee `idempotent-writes`).
     let mut known = BTreeSet::new();
     batch
         .rejected
         .retain(|rejection| known.insert(rejection.clone()));
     let inputs = &mut batch.inputs;
     let mut removed = merge_images(inputs);
-    // Frames hold flow-control credit that the partitions of other shards need.
+    // Drop the leaders' frames, because they hold flow-control credit that the partitions of other
+    // shards need. The followers subscribe again after `FramesLost`.
     let from_leaders = inputs.extract_if(.., |input| {
         matches!(
             input,
@@ -53,7 +57,8 @@ pub(super) fn shed(batch: &mut Batch) -> Vec<Input> {
     removed
 }
 
-/// Puts the last image in the place of the first, so that no input is handled on an older one.
+/// Replaces all queued metadata images with the latest, at the position of the first. No input is
+/// then handled with an older image than it was posted after.
 fn merge_images(inputs: &mut Vec<Input>) -> Vec<Input> {
     let is_image = |input: &Input| matches!(input, Input::Image { .. });
     let Some(first) = inputs.iter().position(is_image) else {

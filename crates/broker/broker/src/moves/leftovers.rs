@@ -16,7 +16,7 @@ use crate::{disk::Disks, disk_choice::Move, handle::Shared};
 
 pub(super) struct Leftover {
     copy: LogCopy,
-    /// Whether to begin the move again once the copy is removed.
+    /// Whether to restart the move after the partial copy is removed.
     resumes: bool,
 }
 
@@ -36,21 +36,22 @@ impl Leftover {
     }
 }
 
-/// Removes the copies that nobody can need, and keeps the others for a later call.
+/// Removes the partial copies that are safe to delete. The rest stay in `leftovers` for a later
+/// call.
 pub(super) async fn sweep(
     leftovers: &mut BTreeMap<(PartitionId, usize), Leftover>,
     shared: &Shared,
     disks: &Disks,
 ) {
     leftovers.retain(|(_, disk), _| !disks[*disk].log_dir.failed());
-    let due: BTreeMap<_, _>;
-    (due, *leftovers) = std::mem::take(leftovers)
+    let (due, kept): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(leftovers)
         .into_iter()
         .partition(|((id, disk), _)| !disks[*disk].space.stalled() && is_expendable(shared, *id));
+    *leftovers = kept;
     for ((id, target), Leftover { mut copy, resumes }) in due {
         let disk = &disks[target];
         let log_dir = Arc::clone(&disks[target].log_dir);
-        // The next move needs to know that the space is free.
+        // Measure the free space right after the removal, so that the next move can use it.
         let discard = move || copy.discard().map(|()| log_dir.space().ok());
         match disk.flush_pool.run(discard).await {
             Some(Ok(Some(space))) => *disk.space.measured.lock() = Some(space),
@@ -59,7 +60,8 @@ pub(super) async fn sweep(
         }
         let mut wishes = shared.disk_choice.wishes.lock();
         if resumes && !wishes.pinned.contains(&id) {
-            // Nothing shows who chose the move, so it gets the throttle of the broker's own.
+            // The disk does not record who requested the interrupted move, so it resumes as an
+            // automatic move, which is throttled by default.
             let wish = Move {
                 is_automatic: true,
                 ..Move::to(target)
@@ -75,7 +77,8 @@ fn is_expendable(shared: &Shared, id: PartitionId) -> bool {
     let broker_id = shared.config.broker_id;
     let record = image.partition(id);
     let Some(record) = record.filter(|record| record.replicas().contains(&broker_id)) else {
-        // Apache Kafka's copies have a random id in their name, so they never get past this.
+        // A copy that Apache Kafka left has a random id in its directory name. The metadata does
+        // not know that id, so such a copy is never removed.
         return image.deleted_topics.contains(&id.topic_id)
             || image.soft_deleted_topics.contains_key(&id.topic_id)
             || image.last_removal(id, broker_id).is_some();

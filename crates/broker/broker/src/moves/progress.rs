@@ -1,15 +1,16 @@
-//! Detects a move that would never end. Pure.
+//! Detects a move between disks that would never finish. This module does no I/O.
 
 use ottla_types::MonotonicMs;
 
-/// How long a move may go on without getting closer to its end than it has been before.
+/// A move is stuck if the number of bytes left to copy reaches no new minimum for this long.
 const STUCK_MS: u64 = 300_000;
-/// After this long without a step, the move was waiting for its turn, its disks or the throttle.
+/// A gap this long between two copy steps means that the move was paused by other moves, a stalled
+/// disk or the throttle. The timer for a stuck move then starts again.
 const PAUSED_MS: u64 = 30_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The fewest bytes that the copy has lacked, and when it first did.
+    /// The smallest number of bytes left to copy so far, and when that minimum was reached.
     closest: Option<(u64, MonotonicMs)>,
     stepped_at: MonotonicMs,
 }
@@ -34,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_is_stuck_after_five_minutes_of_steps_that_bring_it_no_closer() {
+    fn a_move_is_stuck_if_its_remaining_bytes_do_not_shrink_for_five_minutes() {
         let stuck_at = |paused: std::ops::Range<u64>, missing: fn(u64) -> u64| {
             let mut progress = Progress::default();
             (0..1_000).filter(|s| !paused.contains(s)).find(|s| {

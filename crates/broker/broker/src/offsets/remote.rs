@@ -16,7 +16,9 @@ use crate::{
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 impl BrokerHandle {
-    /// Returns a record below the local log that comes before `local`, the result there.
+    /// Searches by timestamp among the records that are only in the bucket. `local` is the result
+    /// of the same search in the local log. Returns `None` if no record in the bucket takes
+    /// precedence.
     pub(super) async fn find_in_bucket(
         &self,
         id: PartitionId,
@@ -31,13 +33,14 @@ impl BrokerHandle {
         let timestamp = if let OffsetQuery::Timestamp(timestamp) = query {
             timestamp
         } else {
-            let (mut largest, cut_end) = bucket
+            let (mut largest, scan_end) = bucket
                 .max_timestamp(id, &log, &tenant)
                 .await
                 .map_err(failed)?;
-            // Deleted records of the first segment do not count.
+            // The first segment may have records below the log start offset, whose timestamps must
+            // not count. So read that segment's remaining batches one by one.
             let mut offset = log.start;
-            while offset < cut_end {
+            while offset < scan_end {
                 let chunk = bucket
                     .read(id, &log, offset, &tenant)
                     .await
@@ -74,7 +77,8 @@ impl BrokerHandle {
         Ok(None)
     }
 
-    /// Returns the largest timestamp of the first batch from `offset` on, which is in the bucket.
+    /// Returns the largest timestamp in the first batch at or after `offset`, reading from the
+    /// bucket.
     pub(crate) async fn timestamp_in_bucket(
         &self,
         id: PartitionId,
@@ -101,7 +105,8 @@ fn first_since(chunk: &RemoteChunk, from: Offset, timestamp: i64) -> Option<Foun
     candidates.find_map(|(header, batch)| {
         let bytes_max = DECOMPRESSED_BYTES_MAX.max(batch.len());
         let found = first_record_since(batch, timestamp, from.get(), bytes_max);
-        // The first offset of a batch that cannot be decoded skips no record.
+        // If the batch cannot be decoded, return its first offset, so that the consumer skips no
+        // record.
         let whole = (header.first_offset().max(from).get(), header.max_timestamp);
         let (offset, timestamp) = found.unwrap_or(Some(whole))?;
         Some(FoundOffset {

@@ -1,5 +1,5 @@
-//! Coordinates the work of a replica that copies another log: the leader's frames, the truncations
-//! that they demand, and the download from a restore point (ADR 49).
+//! The partition's work as a follower: appending the leader's frames and truncating where the logs
+//! diverge. Also appends the records that are downloaded from a restore point (ADR 49).
 
 use bytes::Bytes;
 use tracing::warn;
@@ -37,9 +37,10 @@ impl Partition {
         self.replica.on_stream_down(leader);
     }
 
-    /// Subscribes again, as after a broken stream.
+    /// Subscribes to the leader again, because a blocked shard's mailbox has dropped frames.
     pub(crate) fn on_frames_lost(&mut self, env: &Env, now: Now) {
-        // A link that the replica has seen come up may have gone down since.
+        // Stream up and down events were dropped too, so forget the state of all streams and look
+        // up the leader's stream again.
         self.replica.on_all_streams_down();
         if let Some(leader) = self.follower.leader()
             && env.peers.fetchers.is_up(leader)
@@ -59,11 +60,12 @@ impl Partition {
         if self.log.get().and_then(Log::unfinished_restart).is_some()
             || self.damage.is_truncation_due()
         {
-            // The leader would count the removed or corrupt records as replicated (guarantee
-            // `acked-means-replicated`).
+            // Finish the interrupted truncation before subscribing. Otherwise the leader would
+            // count removed or corrupt records as replicated (guarantee `acked-means-replicated`).
             return self.finish_truncation(env, now);
         }
-        // A leader in flush mode `page` counts the log end offset of the subscription.
+        // Without fsync, the leader counts the subscription's log end offset as replicated, so
+        // appends that are buffered in memory must reach the file first.
         let written = self.log.get_mut().map_or(Ok(()), Log::write_unflushed);
         if let Err(error) = written.and_then(|()| self.log_start.persist_lowered(&self.log)) {
             self.on_log_error(env, &error);
@@ -167,8 +169,8 @@ impl Partition {
         }
     }
 
-    /// Appends copied batches as they are. The caller then calls [`Partition::on_log_changed`], also
-    /// after [`CopyError::Append`], which can leave some of the batches in the log.
+    /// Appends copied batches as they are. The caller then calls [`Partition::on_log_changed`],
+    /// also after [`CopyError::Append`], which can leave some of the batches in the log.
     pub(super) fn append_copied(
         &mut self,
         env: &Env,
@@ -211,8 +213,9 @@ impl Partition {
         self.perform(env, now);
     }
 
-    /// Empties the log so that it starts at `offset`, and then takes the leader's producer state. Each
-    /// step can take a subscription of its own.
+    /// Handles the leader's report that this log is out of range: empties the log so that it starts
+    /// at `offset`, then adopts the leader's producer state. The two steps may need one
+    /// subscription each.
     fn on_out_of_range(&mut self, env: &Env, now: Now, input: &FrameInput, offset: Offset) {
         if !self.log.needs_producers_at(offset) {
             let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
@@ -233,14 +236,16 @@ impl Partition {
             Some(log) if !encoded.is_empty() => log.adopt_producers(encoded),
             _ => Ok(()),
         };
-        // One subscription suffices, also if the log was emptied for this frame.
+        // If the same frame emptied the log, a subscription is already queued. Drop it, because
+        // `after_truncation` subscribes again.
         self.effects
             .retain(|effect| !matches!(effect, Effect::Subscribe { .. }));
         self.after_truncation(env, now, outcome);
     }
 
-    /// Returns whether `removal` allows what `frame` demands. If not, it takes the step that `removal`
-    /// asks for, and subscribes again later.
+    /// Returns whether the follower may now remove the records that its leader lacks. If `removal`
+    /// forbids that, schedules a new subscription, and may first ask the controller to compare the
+    /// logs.
     fn may_remove(&mut self, env: &Env, now: Now, frame: &FrameInput, removal: Removal) -> bool {
         let delay_ms = match removal {
             Removal::Allowed => return true,
@@ -248,8 +253,12 @@ impl Partition {
             Removal::LogComparison { leader_end } => {
                 self.move_log_start(env, now, frame.header.log_start_offset);
                 let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
-                self.divergence
-                    .log_comparison(cx, frame, leader_end, self.log_start.persisted());
+                self.divergence.request_log_comparison(
+                    cx,
+                    frame,
+                    leader_end,
+                    self.log_start.persisted(),
+                );
                 POLL_MS
             }
         };
@@ -257,9 +266,9 @@ impl Partition {
         false
     }
 
-    /// Call this before a sync on the shard's thread. On a stalled disk it returns `true` and
-    /// subscribes again later, because the sync would hold up the other disks' replicas (guarantee
-    /// `disk-failure-isolation`).
+    /// Returns whether the disk is stalled, and if so schedules a later subscription. Call this
+    /// before any fsync on the shard's thread, which would hang and delay the replicas of other
+    /// disks (guarantee `disk-failure-isolation`).
     fn waits_for_disk(&mut self, now: Now) -> bool {
         let is_stalled = self.disk().space.stalled();
         if is_stalled {
@@ -270,8 +279,9 @@ impl Partition {
 
     pub(super) fn truncate(&mut self, env: &Env, now: Now, to: Offset) {
         let Some(log) = self.log.get() else { return };
-        // A restart drops the producers below the log start. An electable replica keeps them, because a
-        // leader with a lower log start does not hand them over (guarantee `idempotent-writes`).
+        // Emptying the log with `restart_at` drops the state of producers whose batches are below
+        // the log start offset. An electable replica must keep that state, because a leader with a
+        // lower log start offset does not send it (guarantee `idempotent-writes`).
         let keeps_producers = self.metadata.is_electable && to < log.log_end_offset();
         if to < log.log_start_offset() || (to == log.log_start_offset() && !keeps_producers) {
             self.restart_at(env, now, to);
@@ -311,8 +321,8 @@ impl Partition {
         self.after_truncation(env, now, outcome);
     }
 
-    /// Repeats a restart of the log, or a quarantine, that is still due. A follower then subscribes
-    /// again, at once or after a pause.
+    /// Retries an emptying of the log, or a quarantine of corrupt segments, that failed or was
+    /// postponed. A follower then subscribes again, immediately or after a back-off.
     pub(super) fn finish_truncation(&mut self, env: &Env, now: Now) {
         let Some(offset) = self.log.get().and_then(Log::unfinished_restart) else {
             return self.quarantine_damage(env, now);
@@ -378,7 +388,8 @@ impl Partition {
         self.changes.readable = true;
     }
 
-    /// Takes a step of a restore or a mirror: see [`crate::BrokerHandle::download`].
+    /// Performs one step of filling this replica from a restore point or a mirror's source. See
+    /// [`crate::BrokerHandle::download`].
     pub(crate) fn on_download(
         &mut self,
         env: &Env,
@@ -410,7 +421,9 @@ impl Partition {
                 }) {
                     return Err(CopyError::AlreadyRestored);
                 }
-                // The log of a topic that is restored by itself can hold only an earlier download.
+                // A topic restored into a running cluster is new, so its log can only hold an
+                // earlier download. Any other log may have newer records, which are first saved as
+                // a stray.
                 let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
                 let is_new_topic = self.metadata.inheritance.imported_epoch() == last_epoch;
                 if !is_new_topic && !self.divergence.prepare_restore(cx, end) {

@@ -1,5 +1,5 @@
-//! Coordinates a leader's work: appends for producers and for a mirror, its followers' progress, and
-//! DeleteRecords.
+//! Coordinates a leader's work: appends for producers and for a mirror, its followers' progress,
+//! and DeleteRecords.
 
 use bytes::BytesMut;
 use tracing::debug;
@@ -53,8 +53,9 @@ impl Partition {
         self.produces.has_queued()
     }
 
-    /// Appends the queued batches in order, in as few writes as the sequence checks allow. Those beyond
-    /// the flush window stay queued until a flush ends, which slows their producers to the pace of the disk.
+    /// Appends the queued batches in order, in as few writes as the sequence checks allow. Batches
+    /// that exceed the flush window stay queued until a flush ends, which slows their producers to
+    /// the speed of the disk.
     pub(crate) fn append_queued(&mut self, env: &Env, now: Now) {
         let mut group = WriteGroup::default();
         let may_append = self.append_missed_markers(env, now);
@@ -142,7 +143,7 @@ impl Partition {
                 return self.on_append_failed(env, &error);
             }
         };
-        // Missed markers have no tickets.
+        // Transaction markers that the leader writes on its own have no request, and so no ticket.
         assert!(
             tickets.is_empty() || tickets.len() == appended.len(),
             "{}: {} requests would get the offsets of {} batches",
@@ -159,8 +160,8 @@ impl Partition {
         self.on_log_changed(env, now);
     }
 
-    /// As leader, deletes the records below the log start offsets of the bucket and of the mirror's
-    /// source, and appends the missed markers.
+    /// On a leader, advances the log start offset to that of the bucket or the mirror's source, and
+    /// appends the transaction markers that an undeleted or promoted log lacks.
     pub(super) fn complete_inheritance(&mut self, env: &Env, now: Now) {
         if self.replica.leader().is_none() {
             return;
@@ -173,15 +174,16 @@ impl Partition {
         self.append_missed_markers(env, now);
     }
 
-    /// As leader, ends the transactions that are still open because their marker came while the topic
-    /// was deleted (guarantee `complete-undelete`), or after the cut of its mirror (guarantee
-    /// `consistent-mirror`). Returns false if that failed: no producer may append until it
-    /// succeeds.
+    /// On a leader, ends the open transactions that no coordinator will end: their marker was
+    /// written while the topic was deleted (guarantee `complete-undelete`), or on a mirror's source
+    /// after the consistent cut (guarantee `consistent-mirror`). Returns false if the markers are
+    /// still missing, in which case no producer may append.
     pub(super) fn append_missed_markers(&mut self, env: &Env, now: Now) -> bool {
         if !self.metadata.inheritance.may_lack_markers() || self.replica.leader().is_none() {
             return true;
         }
-        // The bucket may have other records at these offsets.
+        // Append nothing until the log has been compared with the bucket, which may already have
+        // records at the next offsets.
         if self.metadata.remote.blocks_clients() {
             return false;
         }
@@ -218,7 +220,8 @@ impl Partition {
         self.replica.marks().log_end_offset
     }
 
-    /// Appends markers that no coordinator waits for. Returns false if that failed.
+    /// Appends transaction markers that this leader created itself, without a coordinator's
+    /// request. Returns false if the append failed.
     fn append_markers(&mut self, env: &Env, now: Now, batches: Vec<BytesMut>) -> bool {
         let epoch = self.replica.leader_epoch().unwrap_or_default();
         let Some(log) = self.log.get_mut() else {
@@ -231,8 +234,9 @@ impl Partition {
         is_appended
     }
 
-    /// Appends what a mirror has fetched, and returns the log end offset. Appends nothing if the log or
-    /// its leader has changed since the fetch.
+    /// Appends the batches that a mirror has fetched from its source, and returns the log end
+    /// offset. Appends nothing if the log end offset or the leader epoch has changed since the
+    /// fetch.
     pub(super) fn on_pulled(
         &mut self,
         env: &Env,
@@ -310,7 +314,8 @@ impl Partition {
         }
     }
 
-    /// Counts a follower's progress, and sends it more records.
+    /// Passes a follower's reported offsets to the replication state machine, and sends the
+    /// follower more records if it lags.
     fn on_report(&mut self, env: &Env, now: Now, report: FollowerReport) {
         let follower = report.broker_id;
         if let Err(error) = self.replica.on_report(now.at, report, &mut self.effects) {
@@ -327,7 +332,8 @@ impl Partition {
         }
     }
 
-    /// Returns whether the follower had a session on that stream.
+    /// Handles the end of a follower's replica stream. Returns whether the follower was subscribed
+    /// to this partition on that stream.
     pub(crate) fn on_stream_closed(
         &mut self,
         env: &Env,

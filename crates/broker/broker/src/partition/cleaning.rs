@@ -22,11 +22,12 @@ const FULL_DISK_SEGMENT_BYTES: u64 = 256 << 10;
 pub(super) struct Cleaning {
     /// Earliest time of the next pass, if the last one failed.
     retry_at: Option<MonotonicMs>,
-    /// The last pass's bound on tombstone removal.
+    /// The offset from which the last pass had to keep tombstones, because the bucket may have
+    /// older values of their keys.
     purge_end: Offset,
 }
 
-/// What follows a compaction step.
+/// Whether a compaction pass continues after a step.
 pub(super) enum StepOutcome {
     Continues,
     Ended,
@@ -46,7 +47,8 @@ impl Cleaning {
         self.retry_at.is_some()
     }
 
-    /// Notes that the log has a remote log, for which an earlier process may have kept tombstones.
+    /// Records that the partition now has records in the bucket. An earlier process may have kept
+    /// tombstones for the bucket's sake, so assume that the last pass removed none.
     pub(super) fn on_remote_log_added(&mut self) {
         self.purge_end = Offset::ZERO;
     }
@@ -67,8 +69,8 @@ impl Cleaning {
             && !local.disk().space.stalled()
     }
 
-    /// Plans a pass over the committed records, which may roll the log. `copied_from` is the lowest
-    /// offset that a follower is about to copy.
+    /// Plans a compaction pass over the committed records, which may roll the log. `copied_from` is
+    /// the lowest offset that has yet to be sent to a follower.
     pub(super) fn plan(
         &mut self,
         env: &Env,
@@ -79,11 +81,13 @@ impl Cleaning {
         copied_from: Option<Offset>,
     ) -> Result<Option<CleanPlan>, LogError> {
         let OpenLog { log, disk, .. } = open;
-        // Removing tombstones under a follower that is copying them would restart its copy.
+        // Keep tombstones while a follower catches up through the compacted range. If it missed
+        // one, it would have to replicate the whole log again.
         let clean = log.cleaner_marks().clean;
         let keep_tombstones = copied_from.is_some_and(|offset| offset < clean);
         let time = env.controller_client.time().bounds;
-        // Coordinators write into the disk's reserve, and only compaction gives it back (guarantee
+        // On a full disk, coordinators keep writing to internal topics from the reserved space.
+        // Roll the segment early, because only compaction frees that space again (guarantee
         // `full-disk-tolerance`).
         if metadata.is_internal && disk.space.is_blocked(Writer::Producer) {
             log.roll_for_cleaning(FULL_DISK_SEGMENT_BYTES, now.wall)?;
@@ -94,7 +98,8 @@ impl Cleaning {
             return Ok(None);
         };
         plan.purge_end = metadata.remote.purge_end();
-        // Tombstones that the last pass had to keep may have expired.
+        // The bucket may no longer need tombstones that the last pass had to keep. Run a pass to
+        // remove them even if the log is not dirty.
         plan.is_due |= !keep_tombstones && self.purge_end < plan.purge_end.min(clean);
         if !plan.is_due {
             self.retry_at = None;
@@ -130,7 +135,8 @@ impl Cleaning {
         step: Result<CleanStep, CleanError>,
         changes: &mut Changes,
     ) -> StepOutcome {
-        // A swap waits for the log's syncs, so a stalled disk ends the pass.
+        // End the pass if the disk is stalled, because swapping segments would block the shard on
+        // fsync.
         let open = local.get_open().filter(|open| !open.disk.space.stalled());
         let Some(OpenLog {
             log, handle, disk, ..

@@ -2,9 +2,9 @@
 //! `durable-metadata`).
 //!
 //! A paused or partitioned leader may not know that its epoch has ended. It sends a round number to
-//! the other members of the maximal ISR, which echo it only while they follow in this epoch. Any
-//! successor would be one of them. So once all have echoed, no later epoch had committed anything
-//! when the round began. This needs no clock, write or controller.
+//! the other members of the maximal ISR, which echo the number only while they follow in this
+//! epoch. A new leader would be one of these members. So once all have echoed, no later epoch had
+//! committed anything when the round began. This needs no clock, write or controller.
 //!
 //! # Invariants
 //! * A round starts after all of its requests have arrived.
@@ -43,8 +43,8 @@ impl Confirmations {
         }
     }
 
-    /// Starts confirmation rounds and completes those that the whole maximal ISR has echoed. `announce`
-    /// must send the number of a new round to the followers.
+    /// Starts confirmation rounds and completes those that the whole maximal ISR has echoed.
+    /// `announce` must send the number of a new round to the followers.
     pub(super) fn advance(&mut self, cx: Context<'_>, announce: impl Fn(u64)) {
         while !self.is_idle() {
             let Some(leader) = cx.replica.leader() else {

@@ -1,4 +1,4 @@
-//! What the parts of a partition may read while they change their own state.
+//! Read-only access to the rest of a partition, for the components that update their own state.
 
 use ottla_replication::Replica;
 use ottla_types::{LeaderEpoch, Offset};
@@ -42,13 +42,16 @@ impl<'a> Context<'a> {
         remote.map_or(local, |remote| remote.first_offset(local))
     }
 
-    /// Returns whether the high watermark is saved soon after it moves. Only another replica can
-    /// make a log give up records, and without fsync any power loss may lose some (ADR 63).
+    /// Returns whether the high watermark is persisted soon after it advances, instead of only at
+    /// the periodic checkpoint. After an outage, the saved value shows whether a truncation loses
+    /// committed records (ADR 63). That is pointless with a single replica, which never truncates,
+    /// and without fsync, where any power loss can lose records.
     pub(super) fn saves_high_watermark(self) -> bool {
         self.metadata.replication_factor > 1 && self.metadata.leader_flushes
     }
 
-    /// Tells health checks why the replica makes no progress, in a clause that follows "broker 1".
+    /// Records why the replica makes no progress, for health checks. `reason` completes a sentence
+    /// that starts with "broker 1", for example "cannot open the log".
     pub(super) fn record_error(self, reason: impl std::fmt::Display) {
         let log_end_offset = self.replica.marks().log_end_offset;
         let now = self.env.clock.now();

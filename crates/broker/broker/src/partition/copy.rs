@@ -16,14 +16,15 @@ pub(super) struct Copied<'a> {
     pub(super) batches: &'a [Bytes],
     /// The offset of the first record. It is below the log start offset if that is inside a batch.
     pub(super) base_offset: Offset,
-    /// How far their log is compacted, if this log must take note of that.
+    /// The compaction offsets of the source log, if this log must record them to accept offset
+    /// gaps.
     pub(super) cleaner_marks: Option<CleanerMarks>,
-    /// Decides how much of the disk must stay free.
+    /// The kind of writer, which determines how much disk space must stay free.
     pub(super) writer: Writer,
 }
 
 impl<'a> Copied<'a> {
-    /// Takes the batches in one buffer, and the base offset from the first of them.
+    /// Wraps a buffer of batches, and reads the base offset from the first batch.
     ///
     /// # Errors
     /// Fails if the buffer does not start with a batch header.
@@ -47,8 +48,9 @@ impl<'a> Copied<'a> {
         log_start_offset: Offset,
         now: WallClockMs,
     ) -> Result<(), CopyError> {
-        // The append then replaces the first segment, whose file name is the only durable record of
-        // an acknowledged DeleteRecords if the disk was too full for a log start file.
+        // A batch that starts below the log start offset replaces the first segment. If the disk
+        // was too full for a log start file, that segment's name is the only durable record of an
+        // acknowledged DeleteRecords. So checkpoint the log start offset first.
         if self.base_offset < log_start_offset {
             if local.disk().space.stalled() {
                 return Err(CopyError::DiskStalled);
@@ -71,7 +73,8 @@ impl<'a> Copied<'a> {
     }
 }
 
-/// Returns the marks of a source of which only the end of its gaps is known.
+/// Returns the compaction offsets for a source log of which we only know that compaction may have
+/// removed records below `touched`.
 pub(super) fn touched_below(touched: Offset) -> CleanerMarks {
     CleanerMarks {
         touched,

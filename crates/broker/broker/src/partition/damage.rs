@@ -24,7 +24,8 @@ use crate::env::Env;
 /// Interval between repeated reports of the same corruption to the controller.
 const REPORT_MS: u64 = 2_000;
 
-/// What a replica knows about corruption of its log. More can be found during a repair.
+/// The known corruption of a replica's log, and the progress of its repair. These are independent,
+/// because more corruption can be found during a repair.
 pub(super) struct DamageState {
     repair: Repair,
     /// Set while the log still has corruption.
@@ -116,7 +117,7 @@ impl DamageState {
         is_changed
     }
 
-    /// Leaves the truncation of the corrupt segments to the follower's next subscription.
+    /// Postpones the truncation of the corrupt segments until the follower next subscribes.
     pub(super) fn postpone_quarantine(&mut self) {
         self.repair = Repair::TruncationDue;
     }
@@ -129,7 +130,8 @@ impl DamageState {
         local: &mut LocalLog,
     ) -> Option<Result<(), LogError>> {
         let log = local.get_mut()?;
-        // Damage that was found at startup gets here before the first tick has counted it.
+        // Corruption that was found at startup reaches this point before `check` has counted it in
+        // the metric, so count it here.
         let is_new = self.report.is_none() && self.repair == Repair::NotNeeded;
         env.metrics.damaged_replicas_found.add(u64::from(is_new));
         let outcome = log.quarantine_damage();
@@ -143,12 +145,12 @@ impl DamageState {
         Some(outcome)
     }
 
-    /// Clears the corruption marker once `record` shows the replica back in the ISR. The quarantined
-    /// files are deleted only if it has just joined as a follower, with no outage in between
-    /// (guarantee `safe-truncation`). Otherwise their records may be nowhere else, and become a
-    /// stray.
+    /// Clears the corruption marker once `record` shows the replica back in the ISR. The
+    /// quarantined files are deleted only if the replica has just rejoined as a follower, with no
+    /// outage in between (guarantee `safe-truncation`). Otherwise they may be the only copy of
+    /// their records, and are kept as a stray.
     ///
-    /// `metadata` must be the one from before `record`.
+    /// `metadata` must not have been updated with `record` yet.
     pub(super) fn forget(
         &mut self,
         env: &Env,
@@ -158,7 +160,8 @@ impl DamageState {
         record: &PartitionRecord,
     ) -> Result<(), LogError> {
         let rereplicated = record.leader() != Some(env.config.broker_id);
-        // After a restart or a failed attempt, nothing shows how the replica came back.
+        // After a restart or a failed attempt to clear the marker, the replica is already in the
+        // ISR, and it is unknown whether it rejoined by catching up.
         let has_just_joined = replica.leader_epoch().is_some() && !metadata.is_electable;
         let elections = metadata.elections;
         let kind = if rereplicated && has_just_joined {

@@ -1,5 +1,6 @@
 //! Protects a follower's records from a leader that lacks them, for example because that leader was
-//! restored from a volume snapshot. [`ottla_replication::tail`] decides; this module acts.
+//! restored from a volume snapshot. [`ottla_replication::tail`] decides whether the records may be
+//! truncated, and this module carries out the decision.
 //!
 //! # Invariant
 //! Until it may truncate, the follower keeps its log and acknowledges nothing (guarantee
@@ -28,32 +29,35 @@ use crate::mailbox::FrameInput;
 /// Delay before resubscribing to a leader that lacks committed records. Each attempt reports that
 /// leader to the controller again.
 const STALE_LEADER_RETRY_MS: u64 = 500;
-/// Delay before resubscribing while a challenge or a copy is under way.
+/// Delay before a follower resubscribes while it waits for a log comparison, or for its diverging
+/// records to be saved as a stray.
 pub(super) const POLL_MS: u64 = 100;
-/// Delay before a failed copy is tried again.
+/// Delay before retrying a failed attempt to save diverging records as a stray.
 const COPY_RETRY_MS: u64 = 5_000;
 
-/// A follower's steps towards a truncation that it may not make yet.
+/// A follower's state while it must postpone a truncation, for example to save the records first.
 #[derive(Default)]
 pub(super) struct Divergence {
     /// The leader epoch in which a truncation was last rejected, so that retries are not logged
     /// (guarantee `safe-truncation`).
     stale_leader_epoch: Option<LeaderEpoch>,
-    /// The copy that a truncation waits for (guarantee `safe-truncation`).
+    /// The background job that saves the diverging records as a stray. The truncation waits for it
+    /// (guarantee `safe-truncation`).
     tail_copy: Option<Arc<TailCopy>>,
-    /// The cut whose records were reported as removed without a copy, so that retries are not reported.
+    /// The offset from which a mirror's promotion truncates although the records could not be
+    /// saved. It keeps retries of that truncation from reporting the loss again.
     uncopied_cut: Option<Offset>,
 }
 
 /// Whether a follower may remove the records that its leader lacks.
 pub(super) enum Removal {
     Allowed,
-    /// The follower keeps them, and subscribes again after this delay.
+    /// The follower keeps the records, and subscribes again after this delay.
     Wait {
         delay_ms: u64,
     },
-    /// The follower keeps them, adopts the leader's log start offset and then calls
-    /// [`Divergence::log_comparison`].
+    /// The follower keeps the records, adopts the leader's log start offset and then calls
+    /// [`Divergence::request_log_comparison`].
     LogComparison {
         leader_end: Offset,
     },
@@ -65,7 +69,7 @@ impl Removal {
     }
 }
 
-/// A copy of the end of the log, which runs on the I/O pool.
+/// A job on the I/O pool that copies the end of the log to a stray directory.
 struct TailCopy {
     generation: u64,
     offsets: Range<Offset>,
@@ -75,8 +79,8 @@ struct TailCopy {
 }
 
 impl Divergence {
-    /// Decides whether the follower may remove its records from `offset` on, as `frame` demands. If
-    /// not, it takes the next step to save them.
+    /// Decides whether the follower may truncate its log to `offset`, as the leader's `frame`
+    /// demands. If not, it reports the stale leader or starts saving the records as a stray.
     pub(super) fn prepare_truncation(
         &mut self,
         cx: Context<'_>,
@@ -96,10 +100,13 @@ impl Divergence {
         }
     }
 
-    /// Like [`Divergence::prepare_truncation`], for a log that ends below the leader's local log. Its
-    /// records cannot be compared. They count as deleted, unless the bucket has their offsets, or a
-    /// leader without a witness may have used them again and they are not past retention. After an
-    /// outage, their removal is reported.
+    /// Like [`Divergence::prepare_truncation`], for a follower that must empty its log because it
+    /// ends below the leader's local log, so that the two logs cannot be compared.
+    ///
+    /// Normally the leader has simply deleted those records. If the follower missed an outage, its
+    /// records are first saved as a stray in two cases: their offsets are in the bucket, or they
+    /// have not expired and only one replica's log survived the outage, so that the leader may have
+    /// reused their offsets. The removal of any other records is reported as an event.
     pub(super) fn prepare_restart(&mut self, cx: Context<'_>, frame: &FrameInput) -> Removal {
         let marks = cx.replica.marks();
         let Some(outage) = cx.metadata.missed_outage() else {
@@ -131,9 +138,10 @@ impl Divergence {
         Removal::after(delay_ms)
     }
 
-    /// Copies the records that a promotion cuts off, from `offset` on. Returns whether they may be
-    /// removed. If they are corrupt or the disk has no room, they may without a copy: the operator has
-    /// accepted their loss, and waiting would not help.
+    /// Saves as a stray the records from `offset` on, which a mirror's promotion truncates because
+    /// they are beyond the consistent cut. Returns whether the truncation may proceed. It also may
+    /// if the records are corrupt or the disk is full: the operator has accepted their loss, and
+    /// waiting would not help.
     pub(super) fn prepare_cut(&mut self, cx: Context<'_>, offset: Offset) -> bool {
         if self.uncopied_cut == Some(offset) {
             return true;
@@ -165,12 +173,14 @@ impl Divergence {
         true
     }
 
-    /// The log ends at the cut. A later cut at the same offset removes other records.
+    /// Records that the log was truncated to the consistent cut. A later promotion may truncate
+    /// other records at the same offset, and must save or report those too.
     pub(super) fn finish_cut(&mut self) {
         self.uncopied_cut = None;
     }
 
-    /// Copies the records from `offset` on, which a restore would replace. Returns whether they are safe.
+    /// Saves as a stray the records from `offset` on, which a restore would replace. Returns true
+    /// once they are saved, or if there are none.
     pub(super) fn prepare_restore(&mut self, cx: Context<'_>, offset: Offset) -> bool {
         let marks = cx.replica.marks();
         offset.max(marks.log_start_offset) >= marks.log_end_offset
@@ -193,7 +203,9 @@ impl Divergence {
             outage: cx.metadata.missed_outage(),
             ..cx.metadata.elections
         };
-        // If the records that were just set aside were committed, so were those before them.
+        // A truncation can take several steps. If the previous step saved its records because they
+        // may have been committed, then the earlier records may have been too. So ignore the
+        // leader's next epoch, which could allow discarding them.
         let last_copy = self.tail_copy.as_ref();
         let is_next_step = last_copy.is_some_and(|copy| {
             copy.offsets.start == tail.log.end || copy.offsets.end == tail.log.end
@@ -203,7 +215,7 @@ impl Divergence {
             ..log
         });
         match tail.judge(elections, leader_log) {
-            // A damaged log contains no other.
+            // A corrupt log cannot take over from the leader, so save the records instead.
             Verdict::LogComparison { .. } if cx.log.damage().is_some() => {
                 Verdict::SetAside(StrayKind::PossibleLoss)
             }
@@ -226,9 +238,10 @@ impl Divergence {
             .report(Report::StaleLeader(cx.log.id(), leader_epoch));
     }
 
-    /// Asks the controller to let this replica take over from the sender of `frame`, whose log ends at
-    /// `log_end_offset`. It does so only once it has persisted that leader's log start offset.
-    pub(super) fn log_comparison(
+    /// Asks the controller to compare the logs and let this follower take over from the leader that
+    /// sent `frame`, whose log ends at `log_end_offset`. Does nothing until this replica has
+    /// persisted the leader's log start offset.
+    pub(super) fn request_log_comparison(
         &mut self,
         cx: Context<'_>,
         frame: &FrameInput,
@@ -261,8 +274,8 @@ impl Divergence {
             }));
     }
 
-    /// Starts or checks the copy of the records from `offset` on. Returns the milliseconds until the
-    /// next check, or `None` once the copy is durable.
+    /// Starts saving the records from `offset` on as a stray, or checks the progress of that job.
+    /// Returns the milliseconds until the next check, or `None` once the stray is durable.
     fn set_aside(&mut self, cx: Context<'_>, offset: Offset, kind: StrayKind) -> Option<u64> {
         let log = cx.log.get()?;
         let tail = LogTail::of(log, offset);
@@ -323,12 +336,11 @@ impl Divergence {
     }
 }
 
-/// Reports the final log, if this replica was the leader that `record` shows as challenged.
+/// If `record` shows a log comparison in which this replica is the former leader, reports this
+/// replica's final log offsets to the controller.
 pub(super) fn answer_log_comparison(cx: Context<'_>, record: &PartitionRecord) {
-    let challenged = record
-        .log_comparison()
-        .map(|log_comparison| log_comparison.leader);
-    if challenged == Some(cx.env.config.broker_id) {
+    let former_leader = record.log_comparison().map(|comparison| comparison.leader);
+    if former_leader == Some(cx.env.config.broker_id) {
         let marks = cx.replica.marks();
         cx.env
             .controller_client
@@ -363,8 +375,9 @@ pub(super) fn describe_log(cx: Context<'_>, common_epoch: LeaderEpoch) -> rpc::L
     }
 }
 
-/// Reports that `offsets` are removed on the word of the other replicas. If those were all
-/// restored to one point, they have deleted other records than these.
+/// Logs and records an event that this follower removes `offsets` without comparing them, because
+/// the other replicas have deleted those offsets. If the other replicas were all restored from
+/// older snapshots, they may have reused the offsets, and these records are lost.
 fn report_uncompared_removal(cx: Context<'_>, offsets: &Range<Offset>) {
     let broker_id = cx.env.config.broker_id;
     let (topic, partition) = cx.log.name();

@@ -1,5 +1,5 @@
 //! Log flushing with group commit: one flush per log is in flight, and the next starts when it
-//! completes. Journal commits do not wait for it.
+//! completes. Journal syncs do not wait for a flush in flight.
 
 use ottla_storage::{Commit, FlushDone, Log, LogError};
 use ottla_types::{FlushMode, MonotonicMs};
@@ -12,19 +12,20 @@ use crate::{
     window::Window,
 };
 
-/// For how long a flush that no append waits for may yield to commits. Retention waits for it.
+/// How long a background flush, which no append waits for, may yield the disk to the syncs that
+/// appends do wait for. The limit exists because retention deletes segments only after a flush.
 const DEFERRED_MS_MAX: u64 = 1_000;
 
 /// The flushes of one log.
 pub(super) struct FlushState {
     progress: Progress,
-    /// The bytes appended in flush mode `ack` that no flush or commit has taken yet.
+    /// The appended bytes that no flush or journal sync covers yet. Counted only with fsync.
     new_bytes: usize,
     /// The limit for `new_bytes`.
     window: Window,
     /// Whether the latest appends were left to the shard's journal sync.
     awaits_journal: bool,
-    /// When the oldest unflushed byte was written. Tracked only in flush mode `page`.
+    /// When the oldest unflushed byte was written, for `flush.ms`. Tracked only without fsync.
     unflushed_since: Option<MonotonicMs>,
 }
 
@@ -34,11 +35,12 @@ enum Progress {
     Idle,
     InFlight {
         generation: u64,
-        /// Of the appends that wait for it.
+        /// The size of the appends that wait for this flush.
         bytes: usize,
         since: MonotonicMs,
-        /// Whether it has joined a queue. The disk then has enough work without further appends, which
-        /// would only wait for two turns, and make the followers lag.
+        /// Whether the flush had to queue behind other large flushes. The disk is then saturated,
+        /// so the log accepts no appends until the flush ends. They would only wait for two turns
+        /// at the disk, and make the followers lag.
         is_queued: bool,
     },
     Deferred {
@@ -51,9 +53,9 @@ enum Progress {
     Failed,
 }
 
-/// What the completion of a flush means for the log.
+/// The result of handling a completed flush.
 pub(super) enum FlushOutcome {
-    /// It belongs to an earlier log generation, or the log is offline.
+    /// The flush belongs to an earlier log generation, or the log is offline.
     Ignored,
     Flushed,
     Failed(LogError),
@@ -70,7 +72,8 @@ impl FlushState {
         }
     }
 
-    /// Returns how many bytes a leader should append now. It is zero only while a flush is in flight.
+    /// Returns how many more bytes the leader may append now without overloading the disk. The
+    /// result is zero only while a flush is in flight.
     pub(super) fn appendable_bytes(&self) -> usize {
         match self.progress {
             Progress::InFlight {
@@ -81,7 +84,8 @@ impl FlushState {
         }
     }
 
-    /// Starts a flush of the log's own files, for what the shard's next journal sync will not cover.
+    /// Starts a flush of the log's segment files, unless the shard's next journal sync covers all
+    /// appends or a flush is already in flight.
     pub(super) fn start(&mut self, env: &Env, log: &mut LocalLog) {
         self.awaits_journal = log.get().is_some_and(Log::can_journal);
         match self.progress {
@@ -118,7 +122,8 @@ impl FlushState {
         self.awaits_journal
     }
 
-    /// Returns the commit for a journal sync, or starts a flush if the log no longer qualifies.
+    /// Returns this log's part of the shard's next journal sync. If the appends can no longer go
+    /// through the journal, starts a segment flush instead and returns `None`.
     pub(super) fn begin_commit(&mut self, env: &Env, log: &mut LocalLog) -> Option<Commit> {
         self.awaits_journal = false;
         let commit = log.get_mut()?.begin_commit();
@@ -139,8 +144,13 @@ impl FlushState {
         done: FlushDone,
         micros: u64,
     ) -> FlushOutcome {
-        if !matches!(self.progress, Progress::InFlight { generation, .. } | Progress::Deferred { generation, .. } if generation == done.generation())
-        {
+        let is_current = match self.progress {
+            Progress::InFlight { generation, .. } | Progress::Deferred { generation, .. } => {
+                generation == done.generation()
+            }
+            Progress::Idle | Progress::Failed => false,
+        };
+        if !is_current {
             return FlushOutcome::Ignored;
         }
         if let Progress::InFlight {
@@ -170,7 +180,7 @@ impl FlushState {
         FlushOutcome::Flushed
     }
 
-    /// Stops the `flush.ms` timer if a flush or a commit has left nothing unflushed.
+    /// Stops the `flush.ms` timer if a flush or a journal sync has made the whole log durable.
     pub(super) fn on_durable(&mut self, log: &LocalLog) {
         if log
             .get()
@@ -180,7 +190,7 @@ impl FlushState {
         }
     }
 
-    /// Tracks unflushed data. In flush mode `page`, starts a flush when `flush.messages` is reached.
+    /// Tracks unflushed data. Without fsync, starts a flush when `flush.messages` is reached.
     pub(super) fn on_appended(
         &mut self,
         env: &Env,
@@ -214,7 +224,8 @@ impl FlushState {
         }
     }
 
-    /// Returns whether data has been unflushed for `flush.ms`, or a flush was deferred for long enough.
+    /// Returns whether data has been unflushed for `flush.ms`, or a flush was deferred for long
+    /// enough.
     pub(super) fn is_overdue(&self, now: MonotonicMs, settings: &TopicSettings) -> bool {
         self.unflushed_since
             .is_some_and(|since| now.ms_since(since) >= settings.log.flush_ms)

@@ -1,4 +1,5 @@
-//! The follower's side of the replica stream: subscribing, acknowledging, and pausing on a full disk.
+//! The follower's side of the replica stream: subscribing, acknowledging, and pausing on a full
+//! disk.
 
 use tracing::{info, warn};
 
@@ -17,7 +18,8 @@ use crate::env::Env;
 /// Delay before a follower resubscribes after a full disk or another transient storage error.
 pub(super) const BACK_OFF_MS: u64 = 1_000;
 
-/// What a follower has heard from its leader, and what it has yet to tell it.
+/// A follower's state on the replica stream: the offsets received from its leader, and the changes
+/// that the next acknowledgement must report.
 #[derive(Default)]
 pub(super) struct FollowerState {
     /// The leader whose replica stream this partition holds a reference on.
@@ -67,8 +69,8 @@ impl FollowerState {
         self.leader = leader;
     }
 
-    /// Asks `leader` for the records from the log end offset on. `persisted_start` is the durable log
-    /// start offset.
+    /// Asks `leader` for the records from the log end offset on. `persisted_start` is the durable
+    /// log start offset.
     pub(super) fn subscribe(
         &mut self,
         cx: Context<'_>,
@@ -110,8 +112,9 @@ impl FollowerState {
         }
     }
 
-    /// Returns `header` with the highest high watermark and log start offset of its subscription. They
-    /// can arrive before the records that they cover, and are not resent.
+    /// Returns `header` with the highest high watermark and log start offset received on its
+    /// subscription. The leader may send these offsets before the records that they cover, and does
+    /// not resend them.
     pub(super) fn merge_marks(&mut self, header: &FrameHeader) -> FrameHeader {
         let previous = self.leader_marks.take().filter(|previous| {
             previous.leader_epoch == header.leader_epoch
@@ -127,7 +130,7 @@ impl FollowerState {
         header
     }
 
-    /// Has an acknowledgement sent at the end of this shard round.
+    /// Schedules an acknowledgement to the leader for the end of this shard round.
     pub(super) fn request_ack(&mut self) {
         self.ack_due = true;
     }
@@ -152,7 +155,9 @@ impl FollowerState {
             return;
         }
         let marks = cx.replica.marks();
-        // The leader may have changed to flush mode `page` before this broker knows it.
+        // Report only records that are in the file, not those buffered in memory. The leader may
+        // have stopped waiting for fsync before this broker knows it, and then counts the log end
+        // offset.
         let log = cx
             .log
             .get()
@@ -222,8 +227,9 @@ impl FollowerState {
         self.no_space
     }
 
-    /// Returns whether the log start offset in an ignored frame applies, because replication is paused.
-    /// Deleting records may be the only way to free space (guarantee `full-disk-tolerance`).
+    /// Returns whether the log start offset in an ignored frame applies, because replication is
+    /// paused. Deleting records may be the only way to free space (guarantee
+    /// `full-disk-tolerance`).
     pub(super) fn deletes_while_paused(&self, replica: &Replica, frame: &FrameHeader) -> bool {
         let is_current = replica.follower().is_some_and(|follower| {
             frame.leader_epoch == follower.leader_epoch()
@@ -238,8 +244,9 @@ impl FollowerState {
         self.no_space = false;
     }
 
-    /// Returns whether the disk is demoted, for a message to the leader. The next tick must compare
-    /// with this, or a demotion that ends before it would never be withdrawn.
+    /// Returns whether the disk is demoted, and remembers that value as reported to the leader. The
+    /// next tick compares with it, so that the leader also learns of a demotion that ends before
+    /// the tick.
     fn note_demotion(&mut self, cx: Context<'_>) -> bool {
         self.is_demoted = cx.log.disk().space.is_demoted();
         self.is_demoted
@@ -250,7 +257,8 @@ impl FollowerState {
         self.is_demoted
     }
 
-    /// Resumes replication if the disk has space again, and has changes of the disk reported.
+    /// Resumes replication if the disk has space again, and schedules an acknowledgement if the
+    /// disk's demotion has begun or ended.
     pub(super) fn on_tick(&mut self, cx: Context<'_>) {
         let space = &cx.log.disk().space;
         if self.no_space && !space.is_blocked(cx.metadata.replica_writer()) {

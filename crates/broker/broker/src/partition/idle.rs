@@ -7,17 +7,17 @@ use super::{inherit::Inheritance, log::LocalLog};
 /// How often a partition gets a timer tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// It had pending work after its last round, and gets every tick.
+    /// The partition had pending work after its last round, and gets every tick.
     Busy,
-    /// It gets a tick once a second.
+    /// The partition gets a tick once a second.
     Idle,
-    /// It gets none until something wakes it.
+    /// The partition gets no ticks until an input wakes it.
     Asleep,
 }
 
 impl Activity {
-    /// Returns the activity at the end of a round. `has_work` is set if a request, a retry or a timer
-    /// is pending.
+    /// Returns the activity at the end of a round. `has_work` is set if a request, a retry or a
+    /// timer is pending.
     pub(super) fn after_round(has_work: bool, replica: &Replica) -> Activity {
         let is_behind =
             replica.leader().is_some() && replica.high_watermark() < replica.marks().log_end_offset;

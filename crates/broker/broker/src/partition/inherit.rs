@@ -1,9 +1,9 @@
 //! Takes over a log that was written elsewhere: one that is imported, undeleted, restored, mirrored
 //! or continued from the bucket.
 //!
-//! Every kind takes the same steps. The log is fitted to its bounds before the replica takes a role
-//! ([`ottla_replication::LogBounds`]). The leader then adopts the inherited log start offset, and
-//! ends the transactions that nobody else will end.
+//! The steps are the same for all of these logs. Before the replica takes a role, its log is
+//! truncated or emptied to satisfy [`ottla_replication::LogBounds`]. The leader then adopts the
+//! inherited log start offset, and ends the open transactions that no coordinator will end.
 //!
 //! # Invariants
 //! * A mirrored log has only the source's leader epochs, so all replicas hold prefixes of one log.
@@ -23,18 +23,20 @@ use ottla_replication::{
 use ottla_storage::Log;
 use ottla_types::{LeaderEpoch, Offset, WallClockMs};
 
-/// What a log has from elsewhere. The kinds add up: a restored cluster can have mirrors, and a
-/// promoted topic can be undeleted.
+/// The state of a log whose records were imported, undeleted, restored or mirrored. Several of
+/// these can apply at once: a restored cluster can have mirrors, and a promoted topic can be
+/// undeleted.
 #[derive(Default)]
 pub(super) struct Inheritance {
-    /// What the latest metadata says, less the missed markers that this leader has appended since.
-    /// It is `None` before the first metadata.
+    /// The log's origin according to the latest metadata, without the missed transaction markers
+    /// that this leader has appended since. It is `None` before the first metadata.
     inherited: Option<Inherited>,
     /// Whether the partition waits for a replica to download it from a restore point.
     is_restoring: bool,
     /// Set while only a mirror appends to the log.
     mirror: Option<Box<Bounds>>,
-    /// Whether this leader has yet to end the open transactions that a mirror copied, if there was one.
+    /// Whether this leader has yet to end the open transactions that were copied from a mirror's
+    /// source. It matters only for a promoted partition.
     has_copied_open: bool,
 }
 
@@ -54,7 +56,8 @@ impl Inheritance {
         self.is_restoring
     }
 
-    /// Returns the offsets of the source while only a mirror appends to the log.
+    /// Returns the offsets of the mirror's source, or `None` if the partition is not a read-only
+    /// mirror.
     pub(super) fn mirror(&self) -> Option<&Bounds> {
         self.mirror.as_deref()
     }
@@ -79,14 +82,16 @@ impl Inheritance {
         self.inherited.as_ref()?.promotion.as_deref()
     }
 
-    /// Returns the log start offset of the mirror's source at the last cut, or zero without a mirror.
+    /// Returns the log start offset of the mirror's source at the last consistent cut, or zero if
+    /// the partition was never mirrored.
     pub(super) fn source_start(&self) -> Offset {
         let promoted = self.promotion().map(|promotion| &promotion.bounds);
         let bounds = self.mirror().or(promoted);
         bounds.map_or(Offset::ZERO, |bounds| bounds.start)
     }
 
-    /// Returns the bounds of a log that must go on at `bucket_end` or later.
+    /// Returns the conditions that the log must meet before the replica takes a role. `bucket_end`
+    /// is the end offset of the partition's records in the bucket.
     pub(super) fn log_bounds(&self, bucket_end: Offset) -> LogBounds {
         LogBounds {
             cut: self.promotion().map(|promotion| Cut {
@@ -98,7 +103,8 @@ impl Inheritance {
         }
     }
 
-    /// Returns whether a promoted partition has the record from its source.
+    /// Returns whether the record at `offset` was copied from a mirror's source before its
+    /// promotion.
     pub(super) fn was_copied(&self, epochs: &[EpochStart], offset: Offset) -> bool {
         let epoch = lineage::epoch_at(epochs, offset);
         self.promotion().is_some_and(|promotion| {
@@ -106,7 +112,8 @@ impl Inheritance {
         })
     }
 
-    /// Notes that this replica begins a leader epoch, and so must look for copied open transactions.
+    /// Records that this replica begins a leader epoch, and so must check its log for open
+    /// transactions that were copied from a mirror's source.
     pub(super) fn begin_epoch(&mut self) {
         self.has_copied_open = true;
     }
@@ -116,7 +123,7 @@ impl Inheritance {
         !self.missed_markers().is_empty() || (self.has_copied_open && self.promotion().is_some())
     }
 
-    /// Returns a marker batch for each transaction in `log` that nobody else will end.
+    /// Returns a marker batch for each open transaction in `log` that no coordinator will end.
     pub(super) fn marker_batches(
         &self,
         log: &Log,
@@ -134,7 +141,8 @@ impl Inheritance {
                 epochs.iter().rfind(|(_, first)| *first <= start)
             });
             if began_in.is_some_and(|(epoch, _)| *epoch <= marker.leader_epoch) {
-                // The oldest marker that applies is the transaction's own.
+                // Several missed markers may apply to one producer. The oldest of them is the
+                // marker that ended this transaction.
                 batches.entry(marker.producer_id).or_insert_with(|| {
                     let id = marker.producer_id;
                     let coordinator = marker.coordinator_epoch.get();
@@ -160,7 +168,9 @@ impl Inheritance {
     }
 }
 
-/// Returns markers for the open transactions, which apply to those that were copied.
+/// Returns a commit or abort marker, as the promotion decided, for each open transaction in `log`.
+/// The markers carry the source's last leader epoch, so they end only transactions that began
+/// there.
 fn closing_markers(log: &Log, promotion: &Promotion) -> Vec<MissedMarker> {
     let marker = |(producer_id, producer_epoch)| MissedMarker {
         producer_id,

@@ -122,8 +122,9 @@ impl Leading {
         input.lane.push_control(frame);
     }
 
-    /// Tells a follower to restart at the local log start offset. One that has emptied its log gets the
-    /// producer state below that offset, as bulk data.
+    /// Tells an out-of-range follower to empty its log and restart at the leader's local log start
+    /// offset. A follower that has already done so also gets the producer state below that offset.
+    /// The state can be large, so it goes on the catch-up stream.
     fn restart_follower(&self, cx: Context<'_>, input: &SubscribeInput) {
         let mut lane = Arc::clone(&input.lane);
         let mut frame = rpc::Frame {
@@ -205,7 +206,8 @@ impl Leading {
         }
     }
 
-    /// Makes all followers catch up by reads of the log, because only those tell them of gaps.
+    /// Sends the latest append to all followers by reading the log instead of from memory. Only
+    /// such reads carry the compaction offsets that make a follower accept offset gaps.
     pub(super) fn send_from_disk(&mut self, cx: Context<'_>) {
         for session in self.sessions.values_mut() {
             session.send_from_disk(cx);
@@ -219,7 +221,7 @@ impl Leading {
         }
     }
 
-    /// Retries the reads that wait for the throttle.
+    /// Retries the catch-up reads that wait for the replication throttle.
     pub(super) fn advance_throttled(&mut self, cx: Context<'_>) {
         for session in self.sessions.values_mut() {
             if session.is_throttled() {
@@ -237,8 +239,8 @@ impl Leading {
         self.sessions.values().any(Session::is_throttled)
     }
 
-    /// Passes a catch-up read to its session. If it has failed, the session ends and the follower gets
-    /// the error.
+    /// Passes the result of a catch-up read to the follower's session. If the read failed, the
+    /// session ends and the follower gets the error.
     pub(super) fn on_chunk_read(
         &mut self,
         cx: Context<'_>,
@@ -294,8 +296,8 @@ impl Leading {
 
     /// Starts confirmation rounds and completes those that the whole maximal ISR has echoed.
     pub(super) fn advance_confirmations(&mut self, cx: Context<'_>) {
-        // Send the round number immediately, because a client is waiting. A follower that subscribes
-        // later receives it in the subscription response.
+        // Send the round number immediately, because a client is waiting. A follower that
+        // subscribes later receives it in the subscription response.
         self.confirmations.advance(cx, |round| {
             for session in self.sessions.values() {
                 let frame = Source { cx, round }.frame(session.subscription());
@@ -315,7 +317,8 @@ impl Leading {
         sessions.filter_map(|(follower, session)| Some((*follower, session.serves_from()?)))
     }
 
-    /// Returns the lowest offset that is yet to be sent to a follower that makes progress.
+    /// Returns the lowest offset that has yet to be sent to any follower. Ignores followers that
+    /// have made no progress for `replica.lag.time.max.ms`.
     pub(super) fn copied_from(&self, env: &Env, now: MonotonicMs) -> Option<Offset> {
         let lag_ms_max = env.config.server.replication.replica_lag_time_max_ms;
         let sessions = self.sessions.values();
@@ -340,8 +343,8 @@ fn follower_position(cx: Context<'_>, leader: &Leader, input: &SubscribeInput) -
     if input.last_epoch.is_none() && follower_end > start && !is_electable {
         return Position::OutOfRange;
     }
-    // At the same offset, the follower only adopts the producer state (guarantee
-    // `idempotent-writes`).
+    // The follower has emptied its log and lacks the producer state. `OutOfRange` at its current
+    // offset makes it adopt that state and changes nothing else (guarantee `idempotent-writes`).
     if input.needs_producers && follower_end == start {
         return Position::OutOfRange;
     }

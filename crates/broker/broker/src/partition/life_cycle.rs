@@ -1,5 +1,5 @@
-//! Coordinates a replica's life: it applies metadata, performs what the replication state machine
-//! decides, opens the log, and goes offline after a failure, a shutdown or a deletion.
+//! A replica's lifecycle: applying metadata, performing the effects of the replication state
+//! machine, opening the log, and going offline after a failure, a shutdown or a deletion.
 
 use std::sync::Arc;
 
@@ -42,7 +42,8 @@ impl Partition {
         divergence::answer_log_comparison(cx, record);
     }
 
-    /// Stores what the image says, so that a new role begins with it. Changes no record of the log.
+    /// Stores the partition's new metadata and settings, so that they apply when the replica takes
+    /// its next role. Does not append or truncate.
     fn learn(
         &mut self,
         env: &Env,
@@ -60,7 +61,8 @@ impl Partition {
             let settings = settings.unwrap_or_else(|| Arc::clone(&self.settings));
             self.on_settings(env, image, settings);
         }
-        // These two compare the record with the previous metadata.
+        // The next two checks compare `record` with the previous metadata, so they must come before
+        // `self.metadata.update`.
         if self.damage.is_under_repair() && record.isr().contains(&local) {
             let log = &mut self.log;
             let replica = &self.replica;
@@ -112,14 +114,16 @@ impl Partition {
             log.set_config(settings.log.clone());
         }
         if settings.flush_mode != self.settings.flush_mode {
-            // The appends that waited for a flush to be reported may no longer get one.
+            // Without fsync, the flush that would have triggered the next acknowledgement may never
+            // run. So acknowledge now.
             self.follower.request_ack();
         }
         self.settings = settings;
         self.replica.on_settings(replication);
     }
 
-    /// Passes the assignment to the state machine, which first has the log fitted to its bounds.
+    /// Passes the assignment to the replication state machine, which makes the replica leader or
+    /// follower once its log satisfies the assignment's bounds.
     fn take_role(&mut self, env: &Env, now: Now, image: &Image, record: &PartitionRecord) {
         if self.log.is_detached() {
             self.finish_truncation(env, now);
@@ -130,7 +134,8 @@ impl Partition {
             && (record.leader() == Some(local)
                 || image.asks_for_log(&self.handle().topic, record, local))
         {
-            // It must not lead, or stand for election, with records whose files are gone.
+            // An interrupted truncation has removed segment files that the log's offsets still
+            // count. Such a replica must not lead or become a candidate for election.
             self.fail(env, &UnfitLog);
         }
         let bounds = self.metadata.log_bounds(&self.settings);
@@ -147,7 +152,8 @@ impl Partition {
         self.complete_inheritance(env, now);
     }
 
-    /// Performs what the replication state machine has decided, until nothing is left.
+    /// Performs the effects of the replication state machine, including those that they cause in
+    /// turn.
     pub(super) fn perform(&mut self, env: &Env, now: Now) {
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {
@@ -227,8 +233,8 @@ impl Partition {
         self.changes.readable = true;
     }
 
-    /// Drops the follower sessions and fails the other requests that depend on this replica's
-    /// leadership, after the pending produces have failed with `error`.
+    /// Drops the follower sessions, and fails the pending leadership confirmations and
+    /// DeleteRecords requests. `error` is the error with which the pending produces have failed.
     fn stop_leading(&mut self, error: &ProduceError) {
         self.leading.end_epoch();
         self.log_start.reject(&match error {
@@ -264,9 +270,9 @@ impl Partition {
             .follow(env, leader, &mut self.replica, &mut self.effects);
     }
 
-    /// Changes the log as the state machine demands. On a stalled disk the replica goes on waiting
-    /// without a role, because the syncs would hold up the other disks' replicas (guarantee
-    /// `disk-failure-isolation`).
+    /// Truncates or empties the log so that it satisfies the assignment's bounds. On a stalled disk
+    /// it does nothing and the replica stays without a role, because the fsyncs would block the
+    /// shard and delay the replicas of other disks (guarantee `disk-failure-isolation`).
     fn fit_log(&mut self, env: &Env, now: Now, fit: Fit) {
         self.changes.view = true;
         if self.disk().space.stalled() {
@@ -275,7 +281,8 @@ impl Partition {
         match fit {
             _ if self.log.is_detached() => match self.log.get().and_then(Log::unfinished_restart) {
                 Some(offset) => self.restart_at(env, now, offset),
-                // Only a follower can finish a quarantine.
+                // A quarantine of corrupt segments was interrupted. Only a follower can finish it,
+                // and this replica has no role yet.
                 None => self.fail(env, &UnfitLog),
             },
             Fit::Truncate { to } => {
@@ -301,10 +308,10 @@ impl Partition {
             .on_fitted(now.at, self.log.epochs(), &mut self.effects);
     }
 
-    /// Opens the log if it is unwritten.
+    /// Opens the log if it is unwritten, which means that it never had a record and has no files.
     ///
     /// # Errors
-    /// After a transient error the log stays unwritten. Any other takes the replica offline.
+    /// After a transient error the log stays unwritten. Any other error takes the replica offline.
     pub(super) fn open_log(&mut self, env: &Env) -> Result<(), AppendError> {
         if !self.log.is_unwritten() {
             return Ok(());
@@ -333,7 +340,7 @@ impl Partition {
         match error {
             AppendError::Io(_) => self.fail(env, error),
             AppendError::NoSpace => self.disk().space.mark_full(),
-            // On a leader, these are the fault of one producer's batch.
+            // On a leader, a corrupt or oversized batch is one producer's fault, not the replica's.
             AppendError::Corrupt(_) | AppendError::BatchTooLarge { .. }
                 if self.replica.leader().is_some() => {}
             AppendError::Corrupt(_)
@@ -391,7 +398,8 @@ impl Partition {
     }
 
     /// Takes the replica offline and returns its log for closing or deletion. Pending produces fail
-    /// with `error`, which must allow for their batches being stored.
+    /// with `error`. Their batches may be stored, so `error` must not claim that nothing was
+    /// written.
     pub(crate) fn end(&mut self, env: &Env, error: &ProduceError) -> Option<Box<Log>> {
         let log = self.take_offline(env, error);
         self.metadata.leader = None;

@@ -31,7 +31,8 @@ pub(crate) struct LocalLog {
     state: LogState,
     /// Copy of the log's leader epoch cache, shared with the published views.
     epochs: Arc<[EpochStart]>,
-    /// The leader epoch of this replica's last removal, once the disk says that it was added again.
+    /// The leader epoch in which a reassignment last removed this replica. It is set once the disk
+    /// records that the replica was added back afterwards.
     recorded_removal: Option<LeaderEpoch>,
 }
 
@@ -155,7 +156,8 @@ impl LocalLog {
         log.is_some_and(|log| log.needs_producers() && log.log_end_offset() == offset)
     }
 
-    /// Returns whether `limit` would evict producers, or begin or end the hold on early rolls.
+    /// Returns whether applying `limit` would change the log: evict producers, or disable or
+    /// re-enable segment rolls for `segment.ms` and full indexes.
     pub(crate) fn is_changed_by(&self, limit: LogLimit) -> bool {
         self.get().is_some_and(|log| {
             let exceeds = |max: Option<usize>, count| max.is_some_and(|max| count > max);
@@ -177,8 +179,8 @@ impl LocalLog {
         lineage::epoch_at(&self.epochs, offset).filter(|_| is_stored)
     }
 
-    /// Opens an unwritten log and returns its generation. Like a segment roll, this creates files but
-    /// syncs nothing.
+    /// Opens an unwritten log and returns its generation. Like a segment roll, this creates files
+    /// but syncs nothing.
     ///
     /// # Errors
     /// After an error the log stays unwritten.
@@ -207,7 +209,8 @@ impl LocalLog {
             }
             Ok(_) => Err(self.open_error("files were put into the directory of an empty log")),
             Err(LogError::Disk(error)) => Err(error),
-            // Another topic of this name is inspecting the directory, which is still ours.
+            // The directory still belongs to this partition, so the mismatch is transient: a job
+            // for another topic of the same name is inspecting the directory.
             Err(LogError::TopicIdMismatch { .. })
                 if !matches!(log_dir.has_partition(topic, id), Ok(false)) =>
             {
@@ -233,8 +236,8 @@ impl LocalLog {
         }
     }
 
-    /// Completes `copy` and goes on with it on `target`. Returns the start offset of the new log, or
-    /// `None` if the log is not open or the copy lags.
+    /// Copies the last records into `copy`, and switches to that copy on the `target` disk. Returns
+    /// the new log's start offset, or `None` if the log is not open or the copy is too far behind.
     pub(super) fn move_to(
         &mut self,
         now: Now,
@@ -252,8 +255,8 @@ impl LocalLog {
                 .log_dir
                 .take_over(source, log, copy, high_watermark, now.wall)
         };
-        // Either disk can block the shard here, which must count as a stall (guarantee
-        // `slow-nodes-demoted`).
+        // Either disk can block the shard during the switch. Track it as a flush on both disks, so
+        // that a hang is detected as a stall (guarantee `slow-nodes-demoted`).
         let moved = self
             .disk
             .flushes
@@ -289,8 +292,8 @@ impl LocalLog {
         }
     }
 
-    /// Prepares the log for a leader's appends. The epoch becomes part of its history if
-    /// `has_own_epochs` is set.
+    /// Prepares the log for a new leader's appends. If `has_own_epochs` is set, `epoch` is added to
+    /// the leader epoch cache. It is false for a mirror, whose log has only the source's epochs.
     pub(super) fn begin_epoch(&mut self, epoch: LeaderEpoch, start: Offset, has_own_epochs: bool) {
         if let Some(log) = self.get_mut() {
             // After an error the log rejects writes, and each produce request retries the rebuild.
@@ -338,8 +341,9 @@ impl LocalLog {
         !same
     }
 
-    /// Records on disk that an earlier removal does not apply to this log. A failure is retried when
-    /// the partition next changes, as it does when the replica joins the ISR.
+    /// Records on disk that the replica was added back after a reassignment removed it, so that the
+    /// old removal can never cause this log to be deleted. A failure is retried at the partition's
+    /// next metadata change, at the latest when the replica joins the ISR.
     pub(super) fn record_readded(&mut self, env: &Env, image: &Image) {
         if let Some(removal) = image.last_removal(self.handle.id, env.config.broker_id)
             && self.recorded_removal != Some(removal)

@@ -69,7 +69,7 @@ impl LogStart {
         }
     }
 
-    /// Notes the generation of a log that was unwritten until now.
+    /// Records the generation of a log that has just been opened for its first append.
     pub(super) fn on_log_opened(&mut self, generation: u64) {
         self.generation = generation;
     }

@@ -1,5 +1,5 @@
-//! Coordinates the upkeep of a replica's log in any role: flushes, retention, compaction and the move
-//! to another disk.
+//! Coordinates the upkeep of a replica's log in any role: flushes, retention, compaction and the
+//! move to another disk.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -34,7 +34,8 @@ impl Partition {
         self.flush.awaits_journal()
     }
 
-    /// Returns the commit for a journal sync, or starts a flush if the log no longer qualifies.
+    /// Returns this log's part of the shard's next journal sync. If the appends can no longer go
+    /// through the journal, starts a segment flush instead and returns `None`.
     pub(crate) fn begin_commit(&mut self, env: &Env) -> Option<Commit> {
         self.flush.begin_commit(env, &mut self.log)
     }
@@ -88,9 +89,10 @@ impl Partition {
         }
     }
 
-    /// Returns whether retention and compaction may change the log. The topic's settings are unknown
-    /// before the first metadata (guarantee `no-early-expiry`), and a log that does not fit yet has
-    /// records that must not count.
+    /// Returns whether retention and compaction may change the log. They may not before the first
+    /// metadata, when the topic's settings are unknown (guarantee `no-early-expiry`). Nor may they
+    /// while the log awaits a truncation for its next role, since the records to be truncated must
+    /// not count.
     fn may_apply_policies(&self) -> bool {
         self.has_metadata() && !self.is_preparing()
     }
@@ -170,7 +172,8 @@ impl Partition {
         }
     }
 
-    /// Returns when [`Partition::apply_limit`] must next look for idle producers, if there are any.
+    /// Returns when [`Partition::apply_limit`] must next expire idle producers, or `None` if the
+    /// log has no producers.
     pub(crate) fn next_producer_check(&self, env: &Env) -> Option<MonotonicMs> {
         self.retention.next_producer_check(env, self.log.get()?)
     }
@@ -198,7 +201,8 @@ impl Partition {
             && (self.cleaning.has_failed() || self.damage.is_known())
     }
 
-    /// Returns whether compaction has a deadline, or must free space.
+    /// Returns whether compaction must not yield the disk to other work, because the topic sets
+    /// `max.compaction.lag.ms` or the disk is nearly full.
     pub(crate) fn is_cleaning_urgent(&self) -> bool {
         self.settings
             .log
@@ -254,10 +258,12 @@ impl Partition {
         false
     }
 
-    /// Completes `copy` and goes on with it. Does nothing if the copy lags or the log is damaged.
+    /// Copies the last records into `copy`, and switches the replica to that copy on the `target`
+    /// disk. Does nothing if the copy is too far behind or the log is corrupt.
     ///
-    /// The replica keeps its role, its sessions and its pending requests. To them, the switch looks like
-    /// a flush. The new log has a new generation, so work that began on the old one is ignored (ADR 47).
+    /// The replica keeps its role, its follower sessions and its pending requests, for which the
+    /// switch has the effect of a flush. The new log has a new generation, so the results of work
+    /// that began on the old log are ignored (ADR 47).
     pub(crate) fn move_to(
         &mut self,
         env: &Env,

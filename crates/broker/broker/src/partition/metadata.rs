@@ -14,7 +14,8 @@ use crate::{api::LeaderHint, disk::Writer, settings::TopicSettings, view::Partit
 #[derive(Default)]
 pub(super) struct Metadata {
     pub(super) leader: LeaderHint,
-    /// Whether the leader counts only flushed offsets. If so, followers must flush every append too.
+    /// Whether the leader counts only flushed offsets. If so, followers must flush every append
+    /// too.
     pub(super) leader_flushes: bool,
     /// The replica count that caps `min.insync.replicas`.
     pub(super) replication_factor: usize,
@@ -60,7 +61,8 @@ impl Metadata {
         self.inheritance.update(record, mirror);
     }
 
-    /// Returns how the disk counts the writes of a replica that does not lead.
+    /// Returns the kind of writer for this replica's appends as a follower, which determines how
+    /// much disk space must stay free.
     pub(super) fn replica_writer(&self) -> Writer {
         if self.is_internal {
             Writer::Internal
@@ -70,13 +72,15 @@ impl Metadata {
     }
 
     pub(super) fn missed_outage(&self) -> Option<Outage> {
-        // A mirror acknowledges nothing, and its log has the leader epochs of its source.
+        // Outages do not matter for a mirror: it has acknowledged no records to producers, and its
+        // log has the source's leader epochs, which cannot be compared with this cluster's.
         let is_mirror = self.inheritance.is_mirror();
         self.elections.outage.filter(|_| !is_mirror)
     }
 
     pub(super) fn log_bounds(&self, settings: &TopicSettings) -> LogBounds {
-        // Coordinators cannot read the bucket, and go on with their own log.
+        // An internal topic's leader continues its local log even if the bucket has more, because
+        // coordinators cannot read from the bucket.
         let remote = self
             .remote
             .get()
@@ -86,7 +90,7 @@ impl Metadata {
     }
 }
 
-/// Returns `record` as the replication state machine takes it.
+/// Converts the partition's metadata into the input of the replication state machine.
 pub(super) fn assignment(image: &Image, record: &PartitionRecord, bounds: LogBounds) -> Assignment {
     let is_demoted = |id| is_demoted(image, record, id);
     let registered = record.replicas().iter().filter_map(|id| {
@@ -120,8 +124,8 @@ pub(super) fn assignment(image: &Image, record: &PartitionRecord, bounds: LogBou
     }
 }
 
-/// Returns whether a replica's broker or disk is demoted. Its own report is not enough, because its
-/// shard may be blocked.
+/// Returns whether the metadata shows a replica's broker or disk as demoted. The leader cannot rely
+/// on the follower to report that itself, because the follower's shard may be blocked.
 fn is_demoted(image: &Image, record: &PartitionRecord, broker_id: BrokerId) -> bool {
     image.broker(broker_id).is_some_and(|broker| {
         let is_marked = record.disk_fault(broker_id) == Some(&DiskFault::Full);
@@ -129,7 +133,8 @@ fn is_demoted(image: &Image, record: &PartitionRecord, broker_id: BrokerId) -> b
     })
 }
 
-/// Returns what a follower on `broker_id` must know about the partition's elections.
+/// Returns the election history with which a follower on `broker_id` decides whether it may
+/// truncate.
 fn elections(record: &PartitionRecord, broker_id: BrokerId) -> Elections {
     let outage = record.missed_outage(broker_id).map(|missed| Outage {
         ended_in: missed.ended_in,

@@ -1,4 +1,4 @@
-//! The produce requests that a partition has yet to answer, from their arrival to their commit.
+//! A partition's pending produce requests, from their arrival until their response.
 
 use std::collections::VecDeque;
 
@@ -22,7 +22,7 @@ use crate::{
     mailbox::ProduceInput,
 };
 
-/// Every batch that the partition owes an answer.
+/// The produced batches that the partition has not responded to yet.
 #[derive(Default)]
 pub(super) struct PendingProduces {
     /// Batches to append, in arrival order.
@@ -36,9 +36,10 @@ pub(super) struct PendingProduces {
     undecided: UndecidedBatches,
 }
 
-/// The queued batches that have stayed beyond a round, and so may outlive their requests.
+/// The batches that stay queued beyond the current shard round to wait for a flush. They can
+/// outlive their requests, so their memory is charged to the topic's owner.
 struct HeldBatches {
-    /// They are the first ones in the queue.
+    /// The number of held batches, which are at the front of the queue.
     count: usize,
     lease: Lease,
 }
@@ -59,7 +60,8 @@ impl PendingProduces {
         std::mem::take(&mut self.queued)
     }
 
-    /// Takes the batches that begin within the first `bytes`, or all if `owner` may not hold the rest.
+    /// Takes the queued batches that start within the first `bytes`, and leaves the rest queued.
+    /// Takes all batches if the rest would exceed the memory share of `owner`.
     pub(super) fn take_first(
         &mut self,
         bytes: usize,
@@ -84,7 +86,8 @@ impl PendingProduces {
         if !held.lease.is_within_share() {
             return self.take_queued();
         }
-        // A batch shares the buffer of its whole request, which the lease does not cover.
+        // Copy each held batch. It is a slice of its whole request's buffer, and would otherwise
+        // keep more memory alive than the lease accounts for.
         for newly_held in &mut self.queued[held.count.max(count)..] {
             newly_held.batch = BytesMut::from(&newly_held.batch[..]);
         }
@@ -97,7 +100,7 @@ impl PendingProduces {
         self.queued.is_empty() && self.waiting.is_empty() && self.undecided.is_empty()
     }
 
-    /// Holds the tickets of one write until their batches may be acknowledged.
+    /// Keeps the requests of one log write pending until their batches may be acknowledged.
     pub(super) fn on_appended(
         &mut self,
         cx: Context<'_>,
@@ -117,7 +120,7 @@ impl PendingProduces {
         }
     }
 
-    /// Holds the ticket of a batch that ends at `end_offset` until it may be acknowledged.
+    /// Keeps the request of a batch that ends at `end_offset` pending until it may be acknowledged.
     pub(super) fn hold(
         &mut self,
         replica: &Replica,
@@ -193,8 +196,9 @@ impl PendingProduces {
         self.fail_waiting(error);
     }
 
-    /// Like [`PendingProduces::abort`], but keeps the appended batches that a retry would store twice.
-    /// The queued ones stay too, because their rejection must be recorded (guarantee
+    /// Fails the acks=all batches that wait for replication, except those that a producer without
+    /// idempotence would duplicate by retrying: their outcome is awaited as a follower. Batches
+    /// that are not appended yet stay queued, so that their rejection is recorded later (guarantee
     /// `idempotent-writes`).
     pub(super) fn on_leadership_ended(&mut self, now: MonotonicMs, is_demoted: bool) {
         for batch in std::mem::take(&mut self.waiting) {
@@ -213,7 +217,8 @@ impl PendingProduces {
         }
     }
 
-    /// Answers those of the kept batches whose outcome is now known.
+    /// Responds to the batches that were pending when this replica lost its leadership, if their
+    /// outcome is now known.
     pub(super) fn decide_undecided(&mut self, now: MonotonicMs, log: &LocalLog, replica: &Replica) {
         if !self.undecided.is_empty() {
             let epoch_at = |offset| log.epoch_of_record(offset);

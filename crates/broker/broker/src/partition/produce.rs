@@ -1,4 +1,4 @@
-//! The leader's checks of a produced batch, and the counts of what it has appended.
+//! The leader's checks of a produced batch, and the metrics for appended batches.
 
 use tracing::warn;
 
@@ -24,27 +24,29 @@ use crate::{
     settings::TopicSettings,
 };
 
-/// What the checks of producer sequences must know beyond the log.
+/// The state for checking producer sequences that is not stored in the log.
 #[derive(Default)]
 pub(super) struct BatchChecks {
     rejected: RejectedBatches,
-    /// The number of first batches that may have been retries.
+    /// The number of accepted batches with sequence 0 that may have been duplicates, because the
+    /// log had lost its producer state. It limits the warnings about them.
     unverified: u64,
 }
 
 /// The result of checking a valid batch.
 pub(super) enum BatchVerdict {
-    /// The batch must be appended. A marker from a coordinator has an id.
+    /// The batch must be appended. The id is set for a transaction marker from a coordinator.
     New(Option<MarkerId>),
-    /// The log has the batch already (guarantee `idempotent-writes`). This is the result and the
-    /// end of that append.
+    /// The log already has the batch (guarantee `idempotent-writes`). The fields are the result and
+    /// the end offset of the original append.
     Duplicate {
         original: Produced,
         end_offset: Offset,
     },
 }
 
-/// Checks that this replica takes `queued` now, whatever its producer has sent before.
+/// Checks that this replica can append `queued` now: it is the leader, has enough in-sync replicas
+/// and has disk space. The producer's sequence is checked separately.
 ///
 /// # Errors
 /// Returns the error for the producer. Nothing was written.
@@ -108,16 +110,16 @@ impl BatchChecks {
         &mut self.rejected
     }
 
-    /// Notes that a batch was rejected and may come again, so that later ones cannot pass it
-    /// (guarantee `idempotent-writes`).
+    /// Records that a batch was rejected with a retriable error, so that the producer's later
+    /// batches cannot overtake its retry (guarantee `idempotent-writes`).
     pub(super) fn on_rejected(&mut self, now: MonotonicMs, header: &BatchHeader) {
         if let Some(batch) = BatchSequence::new(header) {
             self.rejected.record(now, batch);
         }
     }
 
-    /// Checks the batch's condition and producer sequence. `continues` is set if it directly follows a
-    /// batch of its producer that is checked but not yet in the log.
+    /// Checks the batch's condition and producer sequence. `continues` is set if it directly
+    /// follows a batch of its producer that is checked but not yet in the log.
     ///
     /// # Errors
     /// Returns the error for the producer. Nothing was written.
@@ -224,7 +226,9 @@ impl BatchChecks {
             }
             (SequenceVerdict::OutOfOrder { .. }, None) => Err(ProduceError::OutOfOrderSequence),
             (SequenceVerdict::Forgotten, batch) => {
-                // The missing batch may be the first of a new producer or epoch, and still come.
+                // The sequence gap may come from a rejected first batch of a new producer or epoch,
+                // which will be retried. Then the producer was not forgotten, and the error is
+                // retriable.
                 let gap = batch.map(|batch| rejected.gap_error(now, batch));
                 if let Some(error @ ProduceError::EarlierBatchRejected) = gap {
                     return Err(error);
@@ -242,8 +246,9 @@ impl BatchChecks {
         }
     }
 
-    /// Reports a producer's first batch that may be a retry. To refuse it would close the partition
-    /// to every new producer (guarantee `crash-recovery`).
+    /// Counts and logs an accepted batch with sequence 0 that may be a duplicate, because the log
+    /// has lost its producer state. Rejecting such batches would lock every new producer out of the
+    /// partition (guarantee `crash-recovery`).
     fn report_unverified(&mut self, cx: Context<'_>, header: &BatchHeader) {
         cx.env.metrics.unverified_batches.inc();
         self.unverified += 1;
@@ -278,7 +283,7 @@ pub(super) fn count_failed(cx: Context<'_>, batches: usize) {
     topic.failed_produces.add_len(batches);
 }
 
-/// Counts one write of produced batches, also against the disk's free space.
+/// Updates the metrics and the disk's estimated free space after one write of produced batches.
 pub(super) fn count_appended(
     cx: Context<'_>,
     tickets: &[(Ticket, BatchHeader)],
@@ -292,7 +297,8 @@ pub(super) fn count_appended(
     count_written(cx, records.map(u64::from).sum(), appended.len(), bytes);
 }
 
-/// Counts what a leader has appended, for a producer or a mirror.
+/// Updates the broker and topic metrics for batches that a leader appended for a producer or a
+/// mirror.
 pub(super) fn count_written(cx: Context<'_>, records: u64, batches: usize, bytes: usize) {
     cx.env.metrics.messages_in.add(records);
     cx.env.metrics.batches_in.add_len(batches);

@@ -14,7 +14,7 @@ use crate::{
     view::{ReadReplicas, TransactionView, View},
 };
 
-/// Bounds the size of a [`LogReport`].
+/// Maximum number of uncommitted leader epochs in a [`LogReport`], which bounds its size.
 const UNCOMMITTED_EPOCHS_MAX: usize = 8;
 
 /// Updates the view that fetches and other readers see.
@@ -77,7 +77,8 @@ fn update_log(cx: Context<'_>, view: &mut View) {
     }
 }
 
-/// Gives the view a reader of the present log. Returns its reader of another log, if it had one.
+/// Points the view's reader at the current log. Returns the replaced reader, if any, so that the
+/// caller can close its files outside the view's lock.
 fn replace_reader(cx: Context<'_>, view: &mut View) -> Option<LogReader> {
     match (cx.log.get(), &view.reader) {
         (Some(log), Some(reader)) if log.is_read_by(reader) => None,
@@ -96,7 +97,7 @@ pub(super) fn report_log(cx: Context<'_>, image: &Image, record: &PartitionRecor
         return;
     };
     let broker_id = cx.env.config.broker_id;
-    // The log of a marked replica may be outdated.
+    // Do not report the log of a replica that the metadata marks as offline: it may be outdated.
     let is_offline = cx.log.is_offline() || record.is_offline_on(broker_id);
     if is_offline || !image.asks_for_log(&cx.log.handle().topic, record, broker_id) {
         return;
@@ -106,7 +107,8 @@ pub(super) fn report_log(cx: Context<'_>, image: &Image, record: &PartitionRecor
     let log_end_offset = marks.log_end_offset;
     let last_epoch = lineage::last_record_epoch(cx.log.epochs(), start, log_end_offset);
     let own_end = (last_epoch, log_end_offset);
-    // After a stale leader, the report is repeated as the other replicas report theirs (guarantee
+    // After a stale leader, also report which of the other replicas' reported logs this log
+    // contains. The report is resent whenever a new report changes that list (guarantee
     // `leader-completeness`).
     let ends = record.reported_logs().iter().map(ReportedLog::end);
     let contains = ends
@@ -133,13 +135,15 @@ pub(super) fn report_log(cx: Context<'_>, image: &Image, record: &PartitionRecor
     }
 }
 
-/// Returns `None` for a log that is not open.
+/// Returns which part of the log this replica knows to be committed, for an election. Returns
+/// `None` if the log is not open.
 fn known_commits(cx: Context<'_>, record: &PartitionRecord) -> Option<KnownCommits> {
     let epochs = cx.log.epochs();
     let marks = cx.replica.marks();
     let start = marks.log_start_offset;
     let committed = cx.replica.high_watermark();
-    // Only committed records are compacted, and a gap can make an epoch seem to start earlier.
+    // Treat the compacted range as committed, since only committed records are compacted. An offset
+    // gap in that range can make an epoch seem to start earlier than it did.
     let compacted = cx.log.get()?.cleaner_marks().touched;
     let is_protected = lineage::loses_committed_records(
         epochs,

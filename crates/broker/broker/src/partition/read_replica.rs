@@ -1,7 +1,7 @@
 //! Tracks which followers serve consumers (KIP-392, ADR 46).
 //!
-//! A follower decides for itself, and sends that offer to its leader with each acknowledgement. The
-//! leader redirects consumers only to followers that have made one.
+//! Each follower decides whether it can serve consumers, and sends this *offer* to its leader with
+//! every acknowledgement. The leader redirects consumers only to followers that have made an offer.
 //!
 //! # Invariant
 //! A follower serves consumers only while its leader has confirmed that their logs match (guarantee
@@ -14,7 +14,8 @@ use ottla_types::{BrokerId, Offset};
 use super::context::Context;
 use crate::view::ReadReplicas;
 
-/// This follower's offer, or this leader's list of offers, for the next view.
+/// The offers to serve consumers, for the next published view. A follower has its own offer, and a
+/// leader has those of its followers.
 #[derive(Default)]
 pub(super) struct Offers(ReadReplicas);
 
@@ -23,15 +24,16 @@ impl Offers {
         &self.0
     }
 
-    /// Updates this follower's offer. `is_healthy` is set if it has no known damage and no demoted
-    /// disk. Returns whether the offer has changed.
+    /// Updates this follower's offer to serve consumers. `is_healthy` is set if its log has no
+    /// known corruption and its disk is not demoted. Returns whether the offer has changed.
     #[must_use]
     pub(super) fn update_own(&mut self, cx: Context<'_>, is_healthy: bool) -> bool {
         let serves_from = offer(cx, is_healthy);
         std::mem::replace(&mut self.0.serves_from, serves_from) != serves_from
     }
 
-    /// Updates this leader's list of its followers' offers. Returns whether it has changed.
+    /// Updates the leader's list of the followers that offer to serve consumers. Returns whether
+    /// the list has changed.
     #[must_use]
     pub(super) fn update_followers<I>(&mut self, offers: impl Fn() -> I) -> bool
     where
@@ -45,11 +47,11 @@ impl Offers {
     }
 }
 
-/// Returns the first offset that this replica serves as a follower, or `None` if consumers might
-/// wait in vain here.
+/// Returns the first offset that this follower serves to consumers. Returns `None` if it should
+/// serve none, for example because it is out of sync and might not receive new records.
 fn offer(cx: Context<'_>, is_healthy: bool) -> Option<Offset> {
     let is_current = cx.metadata.may_serve && cx.replica.follower()?.is_accepted();
-    // Without its producer state, a log has no stable records for `read_committed`.
+    // Without its producer state, a log cannot compute the last stable offset for `read_committed`.
     let is_healthy = is_healthy && cx.log.get().is_none_or(|log| log.has_producer_state());
     (is_current && is_healthy).then(|| cx.replica.marks().log_start_offset)
 }

@@ -1,8 +1,9 @@
-//! A replica's part in keeping records in the bucket (ADR 48).
+//! A replica's state for tiered storage and backup, which keep its records in the bucket (ADR 48).
 //!
 //! # Invariant (guarantee `upload-before-delete`)
-//! The log of an uploaded partition loses only records that the metadata shows to be in the bucket,
-//! or below the log start offset. The leader decides that, and followers follow its local start.
+//! The local log of an uploaded partition deletes only records that the metadata shows to be in the
+//! bucket, or below the log start offset. The leader decides what to delete, and the followers
+//! adopt its local log start offset.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::{
     view::{RemoteState, Verification},
 };
 
-/// A replica's knowledge of the bucket. It is set if the partition has records there, or uploads them.
+/// A replica's view of its partition's log in the bucket. It is `None` unless the partition has
+/// records in the bucket or uploads them.
 #[derive(Default)]
 pub(super) struct Remote(Option<Arc<RemoteState>>);
 
@@ -38,8 +40,9 @@ impl Remote {
         self.0.as_deref().is_some_and(RemoteState::blocks_clients)
     }
 
-    /// Takes over the remote log of a new image, before `replica` takes the role in `record`.
-    /// `has_producers` is false for internal topics and mirrors, which never wait for the bucket.
+    /// Applies the state of the remote log from a new metadata image. Call it before `replica`
+    /// takes the role in `record`. `has_producers` is false for internal topics and mirrors, whose
+    /// leaders never block clients while they compare their log with the bucket.
     pub(super) fn update(
         &mut self,
         local: BrokerId,
@@ -50,14 +53,17 @@ impl Remote {
         has_producers: bool,
     ) -> RemoteChange {
         let may_block = has_producers && settings.has_bucket;
-        // A quorum recovery may also have lost the config that tiered the topic.
+        // Track a possibly outdated remote log even if the topic does not upload, because a quorum
+        // recovery may also have lost the config that enabled tiering.
         let is_needed = settings.is_uploaded
             || (may_block && log.may_be_outdated)
             || log.manifest.is_some()
             || log.start > replica.marks().log_start_offset;
         let continues = record.leader() == Some(local) && replica.leader().is_some();
         let marks = replica.marks();
-        // Its lost markers do not count, until they are committed.
+        // A leader that already blocks clients may have appended the transaction markers that the
+        // bucket lacks. Its log then ends beyond the bucket's, but that must not unblock clients
+        // before the markers are committed.
         let goes_further = !(continues && self.blocks_clients())
             && marks.log_start_offset < log.end
             && log.end < marks.log_end_offset;
@@ -85,8 +91,9 @@ impl Remote {
         }
     }
 
-    /// Asks for a log start offset of at least `start`, because the start of an uploaded log moves
-    /// only through the metadata. Returns whether that is a change.
+    /// Requests a log start offset of at least `start`. The start of an uploaded log advances only
+    /// when the controller commits it, so this only records the request. Returns whether the
+    /// request changed.
     #[must_use]
     pub(super) fn request_start(&mut self, start: Offset) -> bool {
         let Some(remote) = self.0.as_mut().filter(|remote| remote.expired < start) else {
@@ -96,9 +103,10 @@ impl Remote {
         true
     }
 
-    /// Applies a leader's retention as of `time` to the records below `below`, but deletes nothing. It
-    /// asks for a new log start offset if the log `is_own`, which a mirror's is not. Returns the local
-    /// log start offset that the local retention allows for what is in the bucket.
+    /// Evaluates retention on the leader at `time`, for the records below `below`, without deleting
+    /// anything. If `is_own` is set, which is not the case for a mirror, total retention may
+    /// request a new log start offset. Returns the offset to which `local.retention.*` lets the
+    /// local log start advance, given what is already in the bucket.
     pub(super) fn expire(
         &mut self,
         log: &mut Log,
@@ -114,7 +122,8 @@ impl Remote {
         let total = &settings.log;
         let topic = &settings.config;
         if total.cleanup_delete && is_own && !remote.blocks_clients() {
-            // Older records in the bucket may have later timestamps.
+            // Apply `retention.ms` here only if all records are local. Records that are only in the
+            // bucket come first, and may have later timestamps that have not expired.
             let is_whole = remote.first_offset(start) >= start;
             let retention = Retention {
                 ms: total.retention_ms.filter(|_| is_whole),
@@ -125,12 +134,15 @@ impl Remote {
             if expired > start {
                 Arc::make_mut(remote).expired = expired;
             } else if is_whole {
-                // Not the local start: the bucket may have a history that the metadata has forgotten.
+                // Nothing has expired, so request no deletion. Requesting the local log start
+                // offset could delete older records in the bucket that the metadata has lost track
+                // of.
                 Arc::make_mut(remote).expired = Offset::ZERO;
             }
         }
         if settings.is_tiered {
-            // This closes an expired segment, which the first upload may be waiting for.
+            // Call this even before the first upload: it also rolls an expired active segment,
+            // which that upload may be waiting for.
             let expired = log.expired_offset(
                 time,
                 below,
@@ -147,7 +159,8 @@ impl Remote {
         Ok(start)
     }
 
-    /// Returns the offset from which tombstones must stay, because the bucket may have older values.
+    /// Returns the offset from which compaction must keep tombstones, because the bucket may still
+    /// have older values of their keys.
     pub(super) fn purge_end(&self) -> Offset {
         self.get().map_or(Offset::MAX, |remote| remote.log.clean)
     }

@@ -1,4 +1,4 @@
-//! The timers by which a log drops old state: idle producers, and records while the clock is in doubt.
+//! Expires idle producers, and expires records by uptime while the wall clock cannot be trusted.
 
 use std::sync::atomic::Ordering;
 
@@ -17,7 +17,7 @@ pub(super) struct Retention {
     producers_checked_at: MonotonicMs,
 }
 
-/// The committed records that a log already had at some time.
+/// A high watermark and when it was observed. All records below it are at least that old.
 #[derive(Clone, Copy)]
 struct Held {
     since: MonotonicMs,
@@ -34,10 +34,10 @@ impl Retention {
         }
     }
 
-    /// While the cluster does not confirm this node's time, returns the offset below which this
-    /// process has held the records for `retention.ms` by the monotonic clock. A wrong clock then
-    /// delays retention by at most two periods instead of filling the disk (guarantee
-    /// `no-early-expiry`).
+    /// Applies `retention.ms` by the monotonic clock while the cluster does not confirm this node's
+    /// wall clock. Returns the offset below which this process has had the records for at least
+    /// `retention.ms`. A wrong clock thus delays retention by at most two retention periods instead
+    /// of filling the disk (guarantee `no-early-expiry`).
     pub(super) fn expired_by_uptime(
         &mut self,
         now: MonotonicMs,
@@ -64,7 +64,7 @@ impl Retention {
             .then(|| std::mem::replace(held, current).below.min(current.below))
     }
 
-    /// Returns when to look for idle producers next, if there are any.
+    /// Returns when to expire idle producers next, or `None` if the log has no producers.
     pub(super) fn next_producer_check(&self, env: &Env, log: &Log) -> Option<MonotonicMs> {
         let interval_ms = producer_check_interval_ms(env, log);
         log.has_producers()
@@ -88,7 +88,8 @@ impl Retention {
     }
 }
 
-/// Keeps the log within `limit`, and publishes its counts. Returns how many producers it evicted.
+/// Applies the log's share of the broker-wide limits on producers and segments, and publishes its
+/// current counts. Returns the number of evicted producers.
 pub(super) fn enforce_limit(env: &Env, open: &mut OpenLog<'_>, limit: LogLimit) -> usize {
     let OpenLog { log, handle, .. } = open;
     let segments = log.segment_count();

@@ -1,13 +1,13 @@
 //! The leader's state for one follower subscription.
 //!
-//! A *live* session gets each append from memory on the live lane. A lagging session reads chunks
-//! from disk and sends them on the catch-up lane, so that bulk data never delays other partitions'
-//! live traffic. Its last chunk, and the appends made during that read, go to the live lane, and
-//! the session becomes live.
+//! A *live* session gets each append from memory on the live stream. A lagging session reads chunks
+//! from disk and sends them on the catch-up stream, so that bulk data never delays other
+//! partitions' live traffic. Its last chunk, and the appends made during that read, go to the live
+//! stream, and the session becomes live.
 //!
 //! # Invariant
-//! The two lanes are not ordered relative to each other. A session therefore sends no records on
-//! the live lane while it has unacknowledged records on the catch-up lane.
+//! The two streams are not ordered relative to each other. A session therefore sends no records on
+//! the live stream while it has unacknowledged records on the catch-up stream.
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
@@ -35,7 +35,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// Maximum bytes of new appends buffered for a follower while its catch-up read is in flight.
 const PENDING_BYTES_MAX: usize = 4 << 20;
 
-/// The leader as its sessions see it.
+/// The leader's state that a follower session needs to build frames.
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
     pub(super) cx: Context<'a>,
@@ -49,7 +49,7 @@ impl Source<'_> {
         self.entry(subscription).to_frame()
     }
 
-    /// Like [`Source::frame`], for a block.
+    /// Like [`Source::frame`], as an entry of a block, which packs the frames of many partitions.
     fn entry(self, subscription: u64) -> Entry {
         let cx = self.cx;
         Entry {
@@ -91,7 +91,7 @@ struct SentFrame {
     at: MonotonicMs,
 }
 
-/// One follower's subscription, and how far the leader has sent its log.
+/// One follower's subscription, with the position up to which the leader has sent it records.
 pub(super) struct Session {
     follower: BrokerId,
     incarnation: BrokerEpoch,
@@ -152,7 +152,7 @@ impl Session {
         self.serves_from
     }
 
-    /// Returns whether the next read waits for the throttle.
+    /// Returns whether the next catch-up read waits for the replication throttle.
     pub(super) fn is_throttled(&self) -> bool {
         self.grant == Grant::Wait
     }
@@ -162,8 +162,9 @@ impl Session {
         (now.ms_since(self.progressed_at) <= lag_ms_max).then_some(self.next)
     }
 
-    /// Releases the sent frames that `ack` covers. Returns false if it belongs to another subscription:
-    /// the follower may have truncated its log since (guarantee `epoch-fencing`).
+    /// Removes the frames that `ack` covers from the send window. Returns false and ignores `ack`
+    /// if it belongs to another subscription, because the follower may have truncated its log since
+    /// (guarantee `epoch-fencing`).
     pub(super) fn on_ack(&mut self, now: MonotonicMs, ack: &AckInput) -> bool {
         if self.subscription != ack.subscription || self.incarnation != ack.report.incarnation {
             return false;
@@ -199,7 +200,7 @@ impl Session {
         }
     }
 
-    /// Makes the follower get the latest append by a read of the log.
+    /// Sends the latest append to the follower by reading the log, instead of from memory.
     pub(super) fn send_from_disk(&mut self, cx: Context<'_>) {
         match &mut self.state {
             State::Live => self.state = State::Waiting,
@@ -228,8 +229,8 @@ impl Session {
         }
     }
 
-    /// Advances a lagging follower: reads its next chunk from disk, or switches to live pushes once it
-    /// has caught up.
+    /// Advances a lagging follower: reads its next chunk from disk, or switches to live pushes once
+    /// it has caught up.
     pub(super) fn advance(&mut self, cx: Context<'_>) {
         let log_end = cx.replica.marks().log_end_offset;
         match self.state {
@@ -281,7 +282,8 @@ impl Session {
         };
         let read_pool = Arc::clone(&cx.log.disk().read_pool);
         let read_bytes = Arc::clone(&cx.log.disk().read_bytes);
-        // A follower with much to copy must not delay one that commits wait for.
+        // Queue each follower's reads as a separate tenant, so that a follower that is far behind
+        // does not delay an in-sync follower, which acks=all requests wait for.
         let tenant = Tenant::named(&format!("broker:{follower}"));
         cx.env
             .cache_pool
@@ -444,8 +446,8 @@ impl Session {
         pending.extend_from_slice(batches);
     }
 
-    /// Returns whether this partition's unacknowledged bytes exceed its window: at most a quarter of
-    /// the stream's.
+    /// Returns whether this partition's unacknowledged bytes exceed its send window, which is at
+    /// most a quarter of the whole stream's window.
     fn is_over_share(&self) -> bool {
         self.outstanding_bytes > self.window.bytes()
     }

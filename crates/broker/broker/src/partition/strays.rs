@@ -1,4 +1,5 @@
-//! Keeps and reports the records that a replica gives up after corruption or an outage.
+//! Saves as strays the records that a replica removes after corruption or an outage, and reports
+//! them.
 
 use std::sync::Arc;
 
@@ -11,8 +12,8 @@ use ottla_types::{Offset, StrayKind};
 use super::log::LocalLog;
 use crate::env::Env;
 
-/// Makes strays of the log's `.lost` files, in the background. What a crash or an error leaves is
-/// found when the log is next opened.
+/// Turns the log's `.lost` segment files into strays, in the background. Files that remain after a
+/// crash or an error are found again when the log is next opened.
 pub(super) fn keep_lost_files(env: &Env, local: &LocalLog, files: Vec<String>, kind: StrayKind) {
     let Some(log) = local.get().filter(|_| !files.is_empty()) else {
         return;
@@ -37,7 +38,8 @@ pub(super) fn keep_lost_files(env: &Env, local: &LocalLog, files: Vec<String>, k
     });
 }
 
-/// Adds to the history of events that this replica has given up records after an outage.
+/// Records a cluster event saying that this replica has removed records after corruption or an
+/// outage.
 pub(super) fn record_event(env: &Env, log: &LocalLog, kind: StrayKind, message: String) {
     env.config.events.record(Event {
         kind: Kind::Isr,

@@ -22,8 +22,9 @@ use crate::{
 /// verified with the coordinator every time.
 const PUBLISHED_OPEN_MAX: usize = 256;
 
-/// How long a marker's id outlasts its producer's state, which an eviction can drop at once. No copy
-/// of a marker is in flight for that long, because a broker closes a peer's silent connection in 4 s.
+/// How long the id of a producer's last transaction marker is kept after the producer's state is
+/// gone, which an eviction can cause at any time. No duplicate of the marker can be in flight for
+/// that long, because a broker closes a peer's silent connection within 4 s.
 const MARKER_MEMORY_MS: u64 = 60_000;
 
 /// The position of a marker among those that coordinators sent for one producer.
@@ -37,7 +38,7 @@ pub(super) struct MarkerId {
 struct LastMarker {
     id: MarkerId,
     offset: Offset,
-    /// When it or a copy of it last arrived.
+    /// When the marker or a duplicate of it last arrived.
     received_at: MonotonicMs,
 }
 
@@ -52,8 +53,8 @@ pub(super) enum MarkerVerdict {
 /// The transaction state of a replica that is not stored in its log.
 #[derive(Default)]
 pub(super) struct Transactions {
-    /// By producer id. They keep a late copy of a marker from ending the next transaction
-    /// (guarantee `transaction-fencing`).
+    /// The last marker of each producer, by producer id. It keeps a late duplicate of a marker from
+    /// ending the producer's next transaction (guarantee `transaction-fencing`).
     markers: BTreeMap<i64, LastMarker>,
     view: TransactionView,
 }
@@ -84,7 +85,8 @@ impl Transactions {
         self.markers.insert(producer_id, last);
     }
 
-    /// Drops the markers of the producers that `log` has forgotten, once no copy can arrive.
+    /// Forgets the last markers of producers that `log` no longer knows, once no duplicate can
+    /// arrive.
     pub(super) fn forget_markers(&mut self, now: MonotonicMs, log: &Log) {
         if self.markers.len() > log.producer_count() {
             self.markers.retain(|producer_id, last| {
@@ -126,7 +128,8 @@ impl Transactions {
         }
         let inheritance = &cx.metadata.inheritance;
         let epochs = cx.log.epochs();
-        // The epochs of another cluster's coordinators say nothing here.
+        // Do not fence by the coordinator epoch of a marker that was copied from a mirror's source:
+        // another cluster's coordinator epochs cannot be compared with this cluster's.
         match log.producer(header.producer_id) {
             Some(producer) if header.producer_epoch < producer.producer_epoch.get() => {
                 Err(ProduceError::InvalidProducerEpoch)
@@ -143,15 +146,16 @@ impl Transactions {
         }
     }
 
-    /// Copies the log's transaction state for the next view, and wakes fetches if they are affected.
+    /// Copies the log's transaction state for the next view, and wakes fetches if they are
+    /// affected.
     pub(super) fn refresh(&mut self, log: &mut Log, replica: &Replica, changes: &mut Changes) {
         let view = &mut self.view;
-        let current = (
-            log.advance_last_stable_offset(replica.high_watermark()),
-            log.aborted_version(),
-        );
-        if current != (view.last_stable_offset, view.aborted_version) {
-            (view.last_stable_offset, view.aborted_version) = current;
+        let last_stable_offset = log.advance_last_stable_offset(replica.high_watermark());
+        let aborted_version = log.aborted_version();
+        if last_stable_offset != view.last_stable_offset || aborted_version != view.aborted_version
+        {
+            view.last_stable_offset = last_stable_offset;
+            view.aborted_version = aborted_version;
             changes.view = true;
             changes.readable = true;
         }

@@ -1,7 +1,8 @@
 //! Batches that were waiting for replication when this replica's leadership ended.
 //!
-//! The new leader often has them, so an error would make a producer without idempotence store them
-//! twice. This replica learns their outcome as a follower instead (ADR 54).
+//! The new leader often has these batches. If they failed, a producer without idempotence would
+//! retry and store them twice. So this replica learns their outcome as a follower, and responds
+//! then (ADR 54).
 //!
 //! # Invariants
 //! * A batch succeeds only if the high watermark passes it before any truncation has reached it
@@ -15,10 +16,11 @@ use crate::{
     completion::Ticket,
 };
 
-/// The longest wait for an outcome. The producer's later requests wait behind this one.
+/// How long a former leader waits to learn whether a pending batch was committed. The wait is
+/// limited because the responses to the producer's later requests queue behind it.
 const WAIT_MS: u64 = 5_000;
-/// The same on a demoted replica, which may never hear from the new leader (guarantee
-/// `majority-stays-writable`).
+/// A shorter [`WAIT_MS`] for a demoted replica, which may be unable to reach the new leader
+/// (guarantee `majority-stays-writable`).
 const DEMOTED_WAIT_MS: u64 = 800;
 
 /// An appended acks=all batch that waits for the high watermark.
@@ -47,8 +49,9 @@ impl UndecidedBatches {
         self.0.push(Undecided { batch, until });
     }
 
-    /// Answers the batches that are committed, replaced or overdue. `epoch_at` returns the leader
-    /// epoch of the log's record at an offset, if it has one. Call this after every truncation too.
+    /// Responds to the batches that are committed, were truncated, or have waited too long.
+    /// `epoch_at` returns the leader epoch of the log's record at an offset, if there is one. Call
+    /// this after every truncation too.
     pub(super) fn decide(
         &mut self,
         now: MonotonicMs,
@@ -88,7 +91,7 @@ mod tests {
     };
 
     #[test]
-    fn only_a_demoted_leader_gives_up_within_a_second() {
+    fn only_a_demoted_former_leader_fails_its_pending_batches_within_a_second() {
         let result_after_a_second = |is_demoted| {
             let completion = Completion::new([PendingBatch::any()].into_iter());
             let batch = WaitingProduce {

@@ -35,20 +35,21 @@ pub(super) struct WriteGroup {
     markers: Vec<(usize, MarkerId)>,
 }
 
-/// How a batch relates to the batches of a [`WriteGroup`].
+/// Whether a new batch can be checked while the batches of a [`WriteGroup`] are not written yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Relation {
-    /// Its checks do not depend on them.
+    /// The new batch's checks do not depend on the group's batches.
     Independent,
-    /// It directly follows its producer's last batch among them, and needs no check against the log.
+    /// The new batch continues the sequence of its producer's last batch in the group, and needs no
+    /// check against the log.
     Continues,
-    /// Its checks read the log, which must have them first.
+    /// The new batch must be checked against the log, so the group must be written first.
     AfterWrite,
 }
 
 /// The result of one log write.
 pub(super) struct Written {
-    /// One for each batch, or none if no request waits for the write.
+    /// The pending request of each batch. Empty if no request waits for the write.
     pub(super) tickets: Vec<(Ticket, BatchHeader)>,
     pub(super) outcome: Result<Vec<Appended>, AppendError>,
 }

@@ -1,9 +1,9 @@
-//! Probes one disk, notices when it hangs, and applies the controller's verdict on it (guarantees
-//! `slow-nodes-demoted`, `disk-failure-isolation`).
+//! Probes one disk, detects when it stalls, and applies the controller's decision to demote it
+//! (guarantees `slow-nodes-demoted`, `disk-failure-isolation`).
 //!
 //! # Invariants
 //! * Nothing here waits for the disk.
-//! * Giving up on a stalled disk takes no partition offline.
+//! * Treating a stalled disk as failed never leaves a partition without a leader.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ use crate::{
     mailbox::Input,
 };
 
-/// The disk is checked this often between two probes.
+/// How often per probe interval the disk is checked for a stall or a demotion.
 const CHECKS_PER_PROBE: u64 = 2;
 
 /// Runs until the log directory fails.
@@ -49,7 +49,8 @@ fn start_probe(shared: &Shared, disk: &Arc<Disk>) {
     }
     disk.probe_pool.submit(move || {
         if let Some(disk) = probed.upgrade() {
-            // An error either fails the directory, or comes from a full disk, which did respond.
+            // Ignore errors. An I/O error has already marked the directory as failed, and a full
+            // disk did respond, which is all that the probe measures.
             let _ = disk.log_dir.probe();
             disk.gauge.lock().end(clock.now());
         }
@@ -102,7 +103,8 @@ fn is_demoted(shared: &Shared, disk: &Disk) -> bool {
         .is_some_and(|own| own.demotions.iter().any(names_disk))
 }
 
-/// Returns whether a stalled disk should count as failed, so that its replicas are rebuilt on others.
+/// Returns whether a stalled disk should count as failed, so that its replicas are rebuilt on
+/// others.
 fn is_due_for_repair(shared: &Shared, disk: &Disk, stalled_ms: u64) -> bool {
     let image = shared.image.load();
     let broker_id = shared.config.broker_id;

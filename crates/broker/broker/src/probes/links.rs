@@ -1,8 +1,8 @@
-//! Pings every other broker in service, on the path that replication takes.
+//! Pings every other broker in service, through the same listener that replication uses.
 //!
 //! # Invariant
-//! A link's gauge covers one stretch in which both brokers are in service. What a broker missed while
-//! it was down does not count against it afterwards.
+//! A network link is measured only while both brokers are in service, and its gauge is reset
+//! afterwards. Pings that a broker missed while it was down therefore never count against it.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -16,11 +16,13 @@ use crate::{
     replica_fetcher::{Fetchers, ping::Pinger},
 };
 
-/// The interval between pings. A ping waits for at least the rest of a longer stop of its peer.
+/// The minimum interval between pings. If the peer pauses for longer than this, some ping arrives
+/// during the pause and measures the rest of it.
 const INTERVAL_MIN_MS: u64 = 150;
-/// In a large cluster the interval grows by this for each broker, up to a slot.
+/// In a large cluster the ping interval is this much per broker, up to [`SLOT_MS`].
 const INTERVAL_PER_BROKER_MS: u64 = 20;
-/// The slowest ping in this time counts, so that a peer which stops in every second is slow.
+/// Each period of this length is represented by its slowest ping, so that a peer that pauses once a
+/// second counts as slow.
 const SLOT_MS: u64 = 1_000;
 
 /// One registration of another broker.
@@ -76,7 +78,7 @@ fn is_watched(shared: &Shared, image: &Image, peer: Peer) -> bool {
         && serves(peer.broker_id, Some(peer.epoch))
 }
 
-/// Pings a broker until it or this one leaves service, and returns its id.
+/// Pings `peer` until either broker leaves service, and returns the peer's id.
 async fn watch(shared: &Shared, fetchers: &Fetchers, peer: Peer) -> BrokerId {
     let links = &shared.gauges.links;
     links.lock().insert(peer.broker_id, Gauge::new(SLOT_MS));
@@ -102,7 +104,8 @@ async fn ping_forever(shared: &Shared, fetchers: &Fetchers, peer: BrokerId) {
         record(Gauge::begin);
         pinger.connect(fetchers).await;
         let ping = clock.timeout_at(clock.instant() + limit, pinger.ping(fetchers));
-        // An old connection can outlive the means to open a new one, such as a certificate.
+        // The ping succeeds only if a needed replica stream is up too. The old ping connection may
+        // still work although new connections fail, for example after a certificate has expired.
         if matches!(ping.await, Ok(true)) && (!fetchers.follows(peer) || fetchers.is_up(peer)) {
             record(Gauge::end);
         }

@@ -1,4 +1,5 @@
-//! Measures how much work this broker does, so that the controller can tell load from a fault (ADR 66).
+//! Measures how much work this broker does, so that the controller can tell load from a fault (ADR
+//! 66).
 
 use std::{collections::VecDeque, sync::Arc, thread::ThreadId, time::Duration};
 
@@ -13,7 +14,8 @@ use crate::{
     handle::Shared,
 };
 
-/// Rates cover as much time as a run of slow probes. Work from before a fault then cannot excuse it.
+/// The number of samples over which a rate is averaged. It matches the number of slow probes that
+/// lead to a demotion, so that load from before a fault cannot explain the slowness.
 const WINDOW_SAMPLES: usize = 7;
 const WINDOW_MS: u64 = WINDOW_SAMPLES as u64 * PROBE_INTERVAL_MS;
 /// A disk has a backlog if work waited for it in this many samples of a window.
@@ -49,12 +51,12 @@ pub(crate) async fn watch_load(shared: Arc<Shared>) {
             .links
             .lock()
             .values()
-            .all(|controller_client| is_fast(controller_client.read(now)));
+            .all(|link| is_fast(link.read(now)));
         let mut load = NodeLoad {
             network_bytes: network_baseline.sample(network.sample(now, traffic), are_fast),
             ..NodeLoad::default()
         };
-        // Simulated brokers share one thread.
+        // Measure CPU use only in production, because simulated brokers share one thread.
         if matches!(shared.clock, Clock::System(_)) {
             load.cpu_ms_per_s = cpu.sample_process(now);
             load.runnable_ms_per_s = cpu.sample_thread(now).unwrap_or(0);
@@ -87,7 +89,8 @@ impl Rate {
     }
 }
 
-/// Finds [`Work::baseline_per_s`].
+/// Tracks [`Work::baseline_per_s`]: the rate of work that the broker sustained while its probes
+/// were still fast.
 #[derive(Default)]
 struct Baseline {
     /// The latest rates since the probes were last slow.
@@ -113,11 +116,13 @@ impl Baseline {
 
 #[derive(Default)]
 struct DiskRates {
-    /// Reads, and the writes that acknowledgements wait for, when they are durable.
+    /// Bytes read, plus the appended bytes that acknowledgements wait for, counted when they are
+    /// durable.
     flushed: Rate,
-    /// Reads, and the writes of syncs in steps, after each step.
+    /// Bytes read, plus the bytes of large flushes that write in steps, counted after each step.
     written_back: Rate,
-    /// Reads, and writes as they reach the page cache. The kernel may write them back unseen.
+    /// Bytes read, plus all appended bytes, counted when they reach the page cache. This includes
+    /// writes that the kernel flushes on its own.
     requested: Rate,
     operations: Rate,
     bytes_baseline: Baseline,
@@ -140,7 +145,7 @@ impl DiskRates {
             disk.large_flushes.on_progress(now);
         }
         let read = disk.read_bytes.get();
-        // A flush in steps is part of both totals.
+        // Take the larger of the two rates, not their sum, because a flush in steps counts in both.
         let flushed = self.flushed.sample(now, read + disk.flushed_bytes.get());
         let written_back = self
             .written_back
@@ -151,7 +156,9 @@ impl DiskRates {
             .sample(now, read + disk.space.appended_bytes());
         let mut bytes = self.bytes_baseline.sample(transferred, is_fast);
         bytes.per_s = transferred.max(requested);
-        // A load that grows slowly meets the limit at the rate that was still fast. Only its backlog grows on.
+        // If the load grows slowly, the disk saturates at about the baseline rate and only its
+        // backlog grows. Halve the baseline then, so that the controller sees overload instead of a
+        // fault.
         if self.backlogs.iter().filter(|waited| **waited).count() >= BACKLOG_SAMPLES_MIN {
             bytes.baseline_per_s /= 2;
         }

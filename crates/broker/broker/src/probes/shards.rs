@@ -1,5 +1,5 @@
-//! Probes one shard, and stands in for it while it is blocked (guarantee
-//! `majority-stays-writable`).
+//! Probes one shard. While the shard is blocked, this task trims its mailbox and wakes the fetches
+//! that wait for it (guarantee `majority-stays-writable`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,20 +13,23 @@ use crate::{
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A shard is blocked once a probe has been unanswered at this many checks. They are counted, so
-/// that a pause of the whole process blocks no shard.
+/// A shard counts as blocked once a probe has been unanswered at this many checks. Counting checks
+/// instead of time keeps a pause of the whole process from making shards look blocked.
 const CHECKS_MAX: u32 = 10;
-/// The wait of a probe starts again whenever the shard has attended to this many partitions, as in a
-/// large failover. Demoting the broker would give all brokers as much work again.
+/// A shard that has handled this many partitions since a probe began to wait is busy, not blocked,
+/// and the wait starts again. This happens in a large failover, where demoting the broker would
+/// only cause another failover.
 const BUSY_VISITS_MIN: u64 = 2_048;
-/// For how many checks of one probe that excuse holds.
+/// The number of checks after which an unanswered probe no longer restarts its wait for a busy
+/// shard.
 const BUSY_CHECKS_MAX: u32 = 100;
 
-/// The wait of one probe.
+/// The state of one probe that the shard has not responded to yet.
 struct Wait {
     checks: u32,
-    /// The last check that found the shard busy, and its visits by then.
+    /// The number of the last check that found the shard busy.
     excused_at: u32,
+    /// The shard's count of handled partitions when the wait last started.
     visits: u64,
 }
 
@@ -126,13 +129,14 @@ async fn probe(shared: &Shared, group: usize, member: Member, on_check: impl Fn(
     }
 }
 
-/// Wakes the fetches that now get an error without their shard.
+/// Wakes the fetches on partitions whose shard is blocked and whose leadership has moved, so that
+/// they return an error.
 fn wake_fetches(shared: &Shared) {
     let all = shared.registry.all();
     let outdated = all
         .values()
         .filter(|handle| shared.bypass.check(handle.id).is_err());
-    // In a fixed order, for the simulator.
+    // Wake the fetches in a fixed order, so that simulations are deterministic.
     let mut outdated = Vec::from_iter(outdated);
     outdated.sort_unstable_by_key(|handle| handle.id);
     outdated.into_iter().for_each(|handle| handle.wake());

@@ -15,7 +15,8 @@ use crate::{
     mailbox::{FrameInput, FrameRecords},
 };
 
-/// Converts a frame from the stream of `out`. Returns `None`, and its credit, if it is malformed.
+/// Converts a frame that arrived on the stream whose send queue is `out`. If the frame is
+/// malformed, returns `None` and gives its flow-control credit back to the leader.
 pub(super) fn frame(leader: BrokerId, out: &Arc<SendQueue>, frame: Frame) -> Option<FrameInput> {
     let bytes: usize = frame.records.iter().map(Bytes::len).sum();
     let credit = CreditGuard::new(bytes + frame.producers.len(), out);
@@ -32,7 +33,7 @@ pub(super) fn frame(leader: BrokerId, out: &Arc<SendQueue>, frame: Frame) -> Opt
     })
 }
 
-/// Converts an entry of a block from the stream of `out`.
+/// Converts one partition's entry of a block that arrived on the stream whose send queue is `out`.
 #[inline]
 pub(super) fn entry(
     leader: BrokerId,
@@ -107,7 +108,9 @@ fn leader_log(frame: &Frame) -> Option<LeaderLog> {
     })
 }
 
-/// Records from a compacted range also cover the offset gap between `from` and their first batch.
+/// Returns the offset range and leader epoch of a frame's batches, or `None` if they are malformed.
+/// `from` is set for records from a compacted range, which also cover the offset gap between `from`
+/// and their first batch.
 fn data_kind(records: &[Bytes], from: Option<Offset>) -> Option<FrameKind> {
     if records.is_empty() {
         return Some(FrameKind::Marks);

@@ -14,7 +14,8 @@ use ottla_types::BrokerId;
 use super::Fetchers;
 use crate::lane::PING_LANE;
 
-/// More than an Ethernet frame holds, so that a path which drops full packets fails.
+/// Padding that makes a ping larger than an Ethernet frame, so that pings also fail on a network
+/// link that drops only full-sized packets.
 const PADDING: &[u8] = &[0; 2_048];
 /// One in this many pings is padded.
 const PADDED_EVERY: u64 = 5;
@@ -29,7 +30,8 @@ pub struct Ping {
 pub(crate) struct Pinger {
     peer: BrokerId,
     sent: u64,
-    /// Taken during a ping, so that the next one reconnects if that is abandoned.
+    /// The open ping stream. A ping takes it out and puts it back on success, so that the next ping
+    /// reconnects after a failure or a timeout.
     stream: Option<Stream>,
 }
 
@@ -40,12 +42,15 @@ struct Stream {
 
 impl Pinger {
     pub(crate) fn new(peer: BrokerId) -> Pinger {
-        let sent = 0;
-        let stream = None;
-        Pinger { peer, sent, stream }
+        Pinger {
+            peer,
+            sent: 0,
+            stream: None,
+        }
     }
 
-    /// Opens the stream unless it is open. Each step has a timeout that follows the path.
+    /// Opens the ping stream unless it is open. Each step of connecting has a timeout that adapts
+    /// to the network's latency.
     pub(crate) async fn connect(&mut self, fetchers: &Fetchers) {
         let peer = self.peer;
         if fetchers.runtime.is_some() && self.stream.is_none() {
@@ -56,7 +61,7 @@ impl Pinger {
         }
     }
 
-    /// Returns whether the broker has responded. It may never return.
+    /// Sends a ping and returns whether the peer responded. It has no timeout of its own.
     pub(crate) async fn ping(&mut self, fetchers: &Fetchers) -> bool {
         let peer = self.peer;
         if fetchers.runtime.is_none() {
@@ -72,7 +77,8 @@ impl Pinger {
 
     async fn exchange(&mut self) -> Result<(), super::StreamError> {
         let mut stream = self.stream.take().ok_or("not connected")?;
-        // The count stays during failures, so that a padded ping is retried with its padding.
+        // `sent` counts only successful pings, so a padded ping that failed is retried with
+        // padding.
         let is_padded = self.sent.is_multiple_of(PADDED_EVERY);
         stream.requests.try_send(FollowerMessage {
             padding: Bytes::from_static(if is_padded { PADDING } else { &[] }),
@@ -80,7 +86,8 @@ impl Pinger {
         })?;
         let response = stream.responses.message().await?;
         response.ok_or("the stream has ended")?;
-        (self.stream, self.sent) = (Some(stream), self.sent + 1);
+        self.stream = Some(stream);
+        self.sent += 1;
         Ok(())
     }
 }

@@ -45,7 +45,7 @@ impl Shard {
             ids.extend(assigned.map(|(id, _)| id).filter(|id| self.owns(*id)));
             ids.extend(self.slots.hosted_ids(..));
         }
-        // The runs are sorted already, which this sort makes use of.
+        // `ids` consists of a few sorted runs, which the stable sort merges quickly.
         ids.sort();
         ids.dedup();
         // Process deleted partitions first, because a re-created topic reuses their directory names
@@ -60,8 +60,9 @@ impl Shard {
         self.retry_parked(now);
     }
 
-    /// Returns whether the replica is a follower, and neither its broker nor its leader has changed.
-    /// Only a leader needs to know about the other brokers.
+    /// Returns whether the replica is a follower, and the registrations of this broker and of its
+    /// leader are unchanged since `before`. Such a replica can skip the update, because only a
+    /// leader needs to know about the other brokers.
     fn follows_as_before(&self, before: &Image, id: PartitionId) -> bool {
         let local = self.env.config.broker_id;
         let is_same = |broker| before.brokers.get(&broker) == self.image.brokers.get(&broker);
@@ -100,8 +101,8 @@ impl Shard {
         self.env.mailbox.count_visit();
         let id = recovered.id;
         let settings = Arc::clone(self.settings.of(&recovered.topic));
-        let metrics;
-        (recovered.topic, metrics) = self.registry.topic(recovered.topic);
+        let (topic, metrics) = self.registry.topic(recovered.topic);
+        recovered.topic = topic;
         let mut partition = Partition::new(
             &self.env,
             Arc::clone(&self.disks[disk]),
@@ -163,7 +164,8 @@ impl Shard {
                 group_of(id, siblings.count) == siblings.number
                     && siblings.group.owner(id) == Member::Home
             }
-            // One that has yet to arrive or to be opened gets the metadata then.
+            // A disk's shard ignores partitions that are still being handed over or opened. They
+            // get the latest metadata when that ends.
             Member::Disk(_) => self.slots.get(id).is_some(),
         }
     }

@@ -19,7 +19,8 @@ use crate::{
 /// Compaction steps that an unthrottled pass runs on the cleaner pool before returning to the
 /// shard.
 const STEPS_PER_JOB: usize = 8;
-/// For how long a pass yields to commits, if no other waits for it.
+/// How long a compaction pass pauses between steps in favor of the fsyncs that producers wait for.
+/// It runs at full speed afterwards, or as soon as another pass is queued.
 const YIELD_MS_MAX: u64 = 10_000;
 
 #[derive(Default)]
@@ -116,7 +117,8 @@ impl Shard {
             self.cleaning.throttled.push(*running);
             return;
         }
-        // A pass resumes only at a tick, so it may use the I/O budget of the last two.
+        // A throttled pass resumes only at a tick. Backdate its I/O by two ticks, so that the time
+        // spent waiting for a tick does not lower its rate.
         let charged_at = now.saturating_sub(Duration::from_millis(2 * super::TICK_MS));
         let mailbox = Arc::clone(&self.env.mailbox);
         let metrics = Arc::clone(&self.env.metrics);
@@ -149,7 +151,8 @@ impl Shard {
             metrics.cleaner_read_bytes.add(read);
             metrics.cleaner_written_bytes.add(written);
             if let Some(rate) = rate {
-                // Earlier steps were paid for at the old rate, and must not count at the new one.
+                // The rate limit has changed. Reset the meter, so that I/O charged at the old rate
+                // does not count at the new rate.
                 if running
                     .rate
                     .replace(rate)

@@ -15,11 +15,11 @@ use crate::{
     view::LogCounts,
 };
 
-/// What a replica leaves for the removal of its directory.
+/// The state of a closed replica that the removal of its directory needs.
 #[derive(Default)]
 pub(super) struct Closed {
-    /// Its log, until a job releases it. That can wait for a sync, which the shard must not
-    /// (guarantee `disk-failure-isolation`).
+    /// The replica's log, until a background job releases it. Releasing it can wait for an fsync,
+    /// which must not block the shard (guarantee `disk-failure-isolation`).
     log: Option<Box<Log>>,
     /// Set if the topic may be undeleted.
     final_state: Option<FinalState>,
@@ -34,7 +34,8 @@ pub(super) struct Removal {
 }
 
 impl Removal {
-    /// Returns the partition if its directory is dealt with. Otherwise the next tick retries.
+    /// Deletes the directory or sets it aside, and returns the partition's id on success. After a
+    /// failure the next tick retries.
     pub(super) fn run(mut self, log_dir: &LogDir) -> Option<PartitionId> {
         if let Some(log) = self.closed.log.take() {
             log_dir.release_log(*log);
@@ -78,8 +79,9 @@ impl Removal {
 }
 
 impl Shard {
-    /// Ends a replica whose topic was deleted or that was reassigned (guarantee `epoch-fencing`).
-    /// `was_assigned` is for a log that was opened too late to get metadata.
+    /// Closes a replica whose topic was deleted or that was reassigned (guarantee `epoch-fencing`).
+    /// `was_assigned` is set if the replica was removed while its log was being opened, so that it
+    /// never received metadata.
     pub(super) fn delete(&mut self, now: Now, id: PartitionId, was_assigned: bool) {
         self.env.replica_errors.clear(id);
         if let Some(partition) = self.slots.on_unassigned(id)
@@ -89,7 +91,8 @@ impl Shard {
         }
     }
 
-    /// Returns the replica's directory, unless its disk has failed.
+    /// Closes a hosted replica. Returns the state for removing its directory, or `None` if its disk
+    /// has failed.
     fn close_replica(
         &mut self,
         now: Now,
@@ -103,7 +106,7 @@ impl Shard {
         };
         let Location { topic, disk } = &location;
         self.removed.push(id);
-        // A log that was opened too late must not be published.
+        // If the replica was removed while its log was being opened, do not publish it.
         self.added.pop_if(|handle| handle.id == id);
         let counts = partition.handle().counts();
         self.registry
@@ -138,12 +141,16 @@ impl Shard {
                 keep_ms_max: u64::MAX,
             }),
         };
-        // A purge that this process did not see coming may be that of a forgotten undelete.
+        // This log was undeleted once, and this process never saw its topic in the metadata. The
+        // controllers may have been restored to a time before the undelete, so keep the log as a
+        // stray.
         let mut outlived_deletion = !has_metadata
             && self.image.deleted_topics.contains(&id.topic_id)
             && log_dir.was_undeleted(topic, id.partition);
         if let Some((log, last)) = log.as_ref().zip(self.image.soft_deleted_partition(id)) {
-            // A deletion counts as a removal in the epoch that an undelete begins.
+            // Treat the deletion like a removal in the next leader epoch, which is where an
+            // undelete would continue. A log that has reached that epoch was undeleted, and must be
+            // kept.
             let disposal = log_dir.disposal_after(topic, id.partition, last.leader_epoch().next());
             outlived_deletion |= log.latest_epoch() > Some(last.leader_epoch())
                 || disposal.is_ok_and(|disposal| disposal == Disposal::KeepAsStray);
@@ -161,7 +168,8 @@ impl Shard {
         })
     }
 
-    /// Returns the work for a directory that waits for its removal, by the current metadata.
+    /// Returns the disk work for a directory that waits for its removal, as the current metadata
+    /// requires.
     pub(super) fn plan_removal(&mut self, id: PartitionId) -> Option<Removal> {
         let decision = self.slots.removal(id, self.placement(id))?;
         let Removing { place, closed, .. } = self.slots.removing_mut(id)?;
@@ -206,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_deleted_as_soon_as_its_producers_are_in_a_snapshot() {
+    fn an_obsolete_segment_is_deleted_as_soon_as_its_producer_state_is_in_a_snapshot() {
         let mut rig = Rig::new(|config| {
             config.tune_log = Some(Arc::new(|_, _, log| log.segment_bytes = 100));
         });

@@ -1,14 +1,15 @@
-//! Decides when the directories of partitions are created, restored and removed. Jobs do that on the
-//! directory pool, so that no other partition of the shard waits for it (guarantee
+//! Decides when the directories of partitions are created, restored and removed. Jobs do that on
+//! the directory pool, so that no other partition of the shard waits for it (guarantee
 //! `tenant-fairness`).
 //!
 //! # Invariants
 //! * A partition that is queued or in a job is not hosted, and only that job touches its directory.
 //! * A job is planned from the metadata at its start, and its partitions are compared with the
 //!   metadata again at its end.
-//! * One job at a time has a topic name, and its removals come first, because a re-created topic
-//!   reuses their names (guarantee `epoch-fencing`).
-//! * A topic waits only for the jobs of its own tenant, and a small topic for no large one.
+//! * At most one job at a time works on a topic name, and it removes directories before it creates
+//!   any, because a re-created topic reuses the directory names (guarantee `epoch-fencing`).
+//! * A topic waits only for the jobs of its own tenant, and a small topic does not queue behind a
+//!   large one.
 
 mod job;
 
@@ -30,9 +31,10 @@ use crate::{
     partition::Now,
 };
 
-/// A topic with more waiting partitions in one shard is large.
+/// A topic counts as large if more than this many of its partitions wait for a job in one shard.
 const SMALL_TOPIC_MAX: usize = 32;
-/// The most partitions in a job, which also bounds the round that takes over its logs.
+/// Maximum number of partitions in one job. It also bounds the shard round that adopts the job's
+/// logs.
 const JOB_MAX: usize = 2_048;
 
 #[derive(Default)]
@@ -48,7 +50,8 @@ pub(super) struct Directories {
     has_progress: bool,
 }
 
-/// The directories of all topics that have had one name.
+/// A topic name on one disk. A deleted topic and its successor of the same name share directory
+/// names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Name {
     disk: usize,
@@ -56,13 +59,14 @@ struct Name {
 }
 
 struct Waiting {
-    /// The creator of the topic; `None` for one that is purged.
+    /// The creator of the topic, or `None` if the topic has been purged from the metadata.
     tenant: Option<Tenant>,
-    /// With the opening that was due when each was queued, if any.
+    /// The waiting partitions, each with the plan for opening its log if it needed one when it was
+    /// queued.
     partitions: BTreeMap<PartitionId, Option<Opening>>,
 }
 
-/// The topics that share one job at a time.
+/// Identifies a queue of topics, which runs one job at a time.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Queue {
     disk: usize,
@@ -73,7 +77,8 @@ struct Queue {
 struct Running {
     names: BTreeSet<Name>,
     ids: Vec<PartitionId>,
-    /// Locked during each step. A shard that stops runs the remaining ones itself.
+    /// The job, which is locked during each of its steps. A stopping shard runs the remaining steps
+    /// itself.
     job: Arc<Mutex<Job>>,
 }
 
@@ -83,7 +88,8 @@ impl Directories {
         self.busy.contains(&id)
     }
 
-    /// Returns the names that wait for no running job, by queue.
+    /// Returns the waiting topic names that can start now, by queue: neither their queue nor their
+    /// name has a running job.
     fn startable(&self) -> BTreeMap<Queue, Vec<Name>> {
         let mut startable = BTreeMap::<_, Vec<_>>::new();
         for (name, waiting) in &self.waiting {
@@ -100,7 +106,8 @@ impl Directories {
         startable
     }
 
-    /// Puts the held batches in front of `produces`, if any of them may no longer have to wait.
+    /// Moves the batches that waited for a log to the front of `produces`, if a job has ended since
+    /// the last call.
     pub(super) fn release(&mut self, produces: &mut Vec<ProduceInput>) {
         if std::mem::take(&mut self.has_progress) {
             produces.splice(..0, self.take_held());
@@ -136,7 +143,8 @@ impl Shard {
                 continue;
             }
             self.slots.on_gone(id);
-            // Only the home shard chooses disks. Any other returns the partition to it.
+            // Only the home shard, which has no disk, chooses a disk for a new log. A disk's shard
+            // hands the partition back to the home shard.
             if self.is_diskless()
                 && !self.leaving.contains_key(&id)
                 && let Some(opening) = opening
@@ -150,7 +158,8 @@ impl Shard {
         }
     }
 
-    /// Queues a partition that has an `opening`, or else waits for its removal.
+    /// Queues a partition for a directory job: to open its log if `opening` is set, and otherwise
+    /// to remove its directory.
     pub(super) fn enqueue_directory(
         &mut self,
         disk: usize,
@@ -214,9 +223,9 @@ impl Shard {
             names.insert(name);
         }
         let disk = Arc::clone(&self.disks[queue.disk]);
-        // A topic can be undeleted only if all its partitions have logs, also the empty ones
-        // (guarantee `complete-undelete`). These come first, because a new topic may have the same
-        // name.
+        // Create the logs of topics that were deleted before their directories existed, because an
+        // undelete needs a log for every partition (guarantee `complete-undelete`). They are
+        // created first, because a new topic may have the same name.
         openings.retain(|opening| {
             self.image
                 .soft_deleted_topics
@@ -242,7 +251,8 @@ impl Shard {
             .insert(queue, Running { names, ids, job });
     }
 
-    /// Runs what is left of the job that begins with the partition `first`, and takes over its results.
+    /// Finishes the job whose first partition is `first`, running any remaining steps on this
+    /// thread, and applies its results.
     pub(super) fn on_directories_changed(&mut self, now: Now, first: PartitionId) {
         let all = &mut self.directories;
         let ended = all
@@ -271,10 +281,11 @@ impl Shard {
         for opened in changes.opened {
             self.on_opened(now, queue.disk, opened);
         }
-        // What has failed waits for the next tick.
+        // A partition whose opening or removal failed is retried at the next tick, not immediately.
         let has_failed = |id: &PartitionId| match self.slots.get(*id) {
             Some(Slot::Unopened(_)) => true,
-            // A log that was opened too late has not had its removal yet.
+            // If the replica was unassigned while this job opened its log, its removal has not been
+            // tried yet, and so has not failed.
             Some(Slot::Removing(_)) => {
                 !was_opening.contains(id) || self.is_assigned(&self.image, *id)
             }
@@ -287,16 +298,17 @@ impl Shard {
         self.retry_parked(now);
     }
 
-    /// Completes all jobs before a clean shutdown. The next start would take a log that was closed
-    /// for its removal as flushed, and a directory that was never created as lost (guarantee
-    /// `stale-disks-detected`).
+    /// Completes all directory jobs before a clean shutdown. Otherwise the next start would wrongly
+    /// assume that a log closed for removal was flushed, or that a directory not yet created was
+    /// lost (guarantee `stale-disks-detected`).
     pub(super) fn settle_directories(&mut self) {
         while let Some(running) = self.directories.running.values().next() {
             self.on_directories_changed(self.now(), running.ids[0]);
         }
     }
 
-    /// Keeps a batch whose log is about to be opened. Returns it if there is no such log, or no room.
+    /// Queues a produced batch until its partition's log is open. Returns the batch if no log is
+    /// about to be opened for it, or if too many batches are waiting.
     pub(super) fn hold_until_open(&mut self, produce: ProduceInput) -> Option<ProduceInput> {
         let is_coming = (self.directories.has(produce.id)
             || self.leaving.contains_key(&produce.id))

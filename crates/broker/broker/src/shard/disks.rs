@@ -2,8 +2,8 @@
 //!
 //! # Invariant
 //! A replica on a failed disk stays hosted until the metadata marks it as offline, and no log is
-//! created for a marked replica. So an empty log never takes the place of one that counts
-//! (guarantee `disk-failure-isolation`).
+//! created for a replica marked as offline. So an empty log never replaces a log that the cluster
+//! relies on (guarantee `disk-failure-isolation`).
 
 use std::sync::Arc;
 
@@ -27,7 +27,8 @@ impl Shard {
     /// be rebuilt on other disks.
     pub(super) fn release_offline(&mut self, now: Now, image: &Image, ids: &[PartitionId]) {
         let broker_id = self.env.config.broker_id;
-        // While a directory is registered, a delayed report could still end a mark.
+        // Wait until the failed directory is no longer in the broker's registration. Until then, a
+        // delayed disk report could bring its replicas back online in the metadata.
         let is_gone = |disk: &Disk| {
             let is_unlisted =
                 |own: &BrokerRecord| !own.directory_ids.contains(&disk.opened.directory_id);
@@ -37,7 +38,8 @@ impl Shard {
             return;
         }
         for id in ids {
-            // The command that unlisted the directory marked all replicas that were not open.
+            // The command that removed the directory from the registration also marked every
+            // unopened replica as offline, so no further check is needed.
             if self
                 .slots
                 .unopened(*id)

@@ -1,11 +1,13 @@
 //! Passes partitions between the shards of a group, so that each replica runs on the shard of its
 //! disk (guarantee `disk-failure-isolation`). A broker with a single disk does none of this.
 //!
-//! A new partition goes from the home shard to a disk's, a moved one to its new disk's, and one whose
-//! directory is gone returns home.
+//! A new partition goes from the home shard, which has no disk, to the shard of the disk chosen for
+//! it. A moved partition goes to the shard of its new disk. A partition whose directory is gone
+//! returns to the home shard.
 //!
 //! # Invariant
-//! Partitions leave only at the end of a round, so that no message of theirs is left behind.
+//! Partitions leave a shard only at the end of a round, so that none of their messages is left
+//! behind.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,12 +26,13 @@ use crate::{
 
 /// What the shards of one group share.
 pub(crate) struct Siblings {
-    /// The group's position among all groups, and their number.
+    /// The index of this group among all shard groups.
     pub(super) number: usize,
+    /// The number of shard groups.
     pub(super) count: usize,
     pub(super) group: Arc<ShardGroup>,
-    /// First subscription id for a new replica. It exceeds every id used by an earlier process or by
-    /// a deleted replica, so that their late frames are ignored.
+    /// First subscription id for a new replica. It exceeds every id used by an earlier process or
+    /// by a deleted replica, so that their late frames are ignored.
     pub(super) first_subscription: AtomicU64,
     in_transit: Mutex<BTreeMap<PartitionId, Arrival>>,
 }
@@ -51,7 +54,7 @@ impl Siblings {
     }
 }
 
-/// What a disk's shard takes over.
+/// A partition that is being handed over to a disk's shard.
 enum Arrival {
     New(Opening),
     Moved(Box<Partition>),
@@ -59,11 +62,11 @@ enum Arrival {
 
 /// Why a partition leaves its shard.
 pub(super) enum Departure {
-    /// Its log is to be opened on this disk.
+    /// The partition is new, and its log is to be opened on the disk with this number.
     New(usize, Opening),
-    /// It is hosted on another disk than the shard's.
+    /// The partition's log has moved to a disk other than this shard's.
     Moved,
-    /// It has no directory any more.
+    /// The partition no longer has a directory.
     Gone,
 }
 
@@ -73,7 +76,7 @@ impl Shard {
         self.member == Member::Home && !self.siblings.group.is_one_shard()
     }
 
-    /// Has the partition leave if it is on another shard's disk, or on none.
+    /// Schedules the partition's handover to another shard if its log is not on this shard's disk.
     pub(super) fn check_owner(&mut self, id: PartitionId) {
         let Member::Disk(own) = self.member else {
             return;
@@ -116,8 +119,9 @@ impl Shard {
         }
     }
 
-    /// A hosted partition must miss no message that goes to all shards, so it waits for a round
-    /// after which none is queued.
+    /// Hands over a partition that has moved to another disk. It must not miss any message that is
+    /// broadcast to all shards, so the handover is postponed while this shard has such a message
+    /// queued.
     fn hand_over_moved(&mut self, id: PartitionId) {
         let target = self
             .slots
@@ -169,14 +173,15 @@ impl Shard {
                 }
             }
         }
-        // While this shard was blocked, a later image may have overtaken the arrival.
+        // Apply the current image, because the new shard may have handled a later image than the
+        // old shard had.
         self.assign(now, &Arc::clone(&self.image), &moved, true);
         self.publish_registry();
         self.start_jobs(now);
     }
 
-    /// Passes on the result of a job that began before its partition moved to another shard.
-    /// Returns any other input.
+    /// Forwards the result of a background job to the shard that now owns its partition, if the
+    /// partition moved while the job ran. Returns any other input unchanged.
     #[inline]
     pub(super) fn forward(&self, input: Input) -> Option<Input> {
         let group = &self.siblings.group;

@@ -1,4 +1,5 @@
-//! A shard's syncs of the journals.
+//! Starts a shard's journal syncs. Each disk has a journal: a write-ahead log through which the
+//! small appends of many partitions share one fsync.
 //!
 //! # Invariant
 //! No sync waits for another disk.
@@ -28,7 +29,8 @@ impl Queue {
 
 pub(super) struct Journals {
     by_disk: Vec<Queue>,
-    /// The disk whose sync occupies one of the shard's own threads. That sync began alone.
+    /// The disk whose journal sync is running on one of the shard's own threads instead of the
+    /// journal pool. Such a sync began when no other sync of that disk was in flight.
     pub(super) inline: Option<usize>,
 }
 
@@ -47,7 +49,8 @@ impl Journals {
         }
     }
 
-    /// Returns when the syncs that wait only for their time may begin.
+    /// Returns, for each disk with unsynced appends, the time from which its next journal sync may
+    /// begin. Skips disks on which a sync must end first.
     pub(super) fn due_times(&self) -> impl Iterator<Item = MonotonicMs> {
         self.by_disk.iter().filter_map(Queue::due_time)
     }
@@ -59,8 +62,9 @@ impl Journals {
 }
 
 impl Shard {
-    /// Starts the waiting commits of a disk whose next sync is due. After each round, call it until
-    /// it returns `None`, run the syncs without blocking the shard, and post their results.
+    /// Begins a journal sync for the waiting appends of a disk whose next sync is due. After each
+    /// round, call this until it returns `None`, run the syncs without blocking the shard, and post
+    /// their results.
     pub(crate) fn begin_sync(&mut self) -> Option<JournalSync> {
         let clock = &self.env.clock;
         for (queue, disk) in self.journals.by_disk.iter_mut().zip(self.disks.iter()) {

@@ -15,8 +15,8 @@ use crate::{FetchPartition, FetchRequest, Isolation, ProduceEntry, ProduceError,
 
 const RECORD_BYTES: usize = 1_000_000;
 
-/// Returns a rig with one cached record in topic 1, and 20 records in each of the two partitions of
-/// topic 2. Those below the path `uncached` need the disk.
+/// Returns a test broker with one cached record in topic 1, and 20 records in each of the two
+/// partitions of topic 2. The files under the path `uncached` are not in the page cache.
 fn with_backlog(uncached: &str) -> Rig {
     let mut rig = Rig::new(|_| {});
     rig.apply(&[topic(1, "live", 1, &on(1)), topic(2, "old", 2, &on(1))].concat());
@@ -73,7 +73,7 @@ impl Fetch {
         }))
     }
 
-    /// Goes as far as it can without the disk.
+    /// Runs the fetch until it completes or needs a disk read.
     fn poll(&mut self, rig: &Rig) -> Option<Vec<usize>> {
         self.0.as_mut().now_or_never().or_else(|| {
             run_jobs(&rig.parts.shared.cache_pool);
@@ -89,7 +89,7 @@ impl Fetch {
 }
 
 #[test]
-fn a_cached_read_waits_for_no_disk_and_cold_ones_take_turns() {
+fn a_cached_read_skips_the_disk_queue_and_uncached_reads_take_turns() {
     let rig = with_backlog("/data/old-0");
     let tenants = ["greedy", "greedy", "modest"];
     let mut cold = tenants.map(|tenant| Fetch::new(&rig, tenant, &[id(2, 0)], 0));
@@ -107,7 +107,7 @@ fn a_cached_read_waits_for_no_disk_and_cold_ones_take_turns() {
 }
 
 #[test]
-fn a_cancelled_fetch_frees_its_state_before_its_turn_at_the_disk() {
+fn a_cancelled_fetch_frees_its_state_while_its_disk_read_is_still_queued() {
     let rig = with_backlog("/data/old-0");
     let view = rig.parts.shared.registry.get(id(2, 0)).unwrap().view.load();
     let holders = Arc::strong_count(&view);
@@ -116,7 +116,7 @@ fn a_cancelled_fetch_frees_its_state_before_its_turn_at_the_disk() {
 }
 
 #[test]
-fn a_fetch_with_a_slice_also_gets_its_cached_partitions() {
+fn a_fetch_that_reads_from_disk_also_returns_its_cached_partitions() {
     let rig = with_backlog("/data/old-0");
     assert_eq!(
         Fetch::new(&rig, "a", &[id(2, 0), id(1, 0)], 0).finish(&rig),
@@ -125,14 +125,14 @@ fn a_fetch_with_a_slice_also_gets_its_cached_partitions() {
 }
 
 #[test]
-fn cold_partitions_take_turns_although_the_client_keeps_their_order() {
+fn uncached_partitions_are_read_in_rotation_although_the_client_keeps_their_order() {
     let rig = with_backlog("/data");
     let fetch = |offset| Fetch::new(&rig, "a", &[id(2, 0), id(2, 1)], offset).finish(&rig);
     let served = std::collections::BTreeSet::from_iter((0..11).map(fetch));
     assert_eq!(served, [vec![9, 0], vec![0, 9]].into());
 }
 
-/// Returns a leader whose flush window is full until the rig settles.
+/// Returns a leader whose flush window stays full until `Rig::settle` runs the pending flush.
 fn with_full_window() -> Rig {
     let mut rig = Rig::new(|config| {
         config.flush_window_bytes_min = 10;
@@ -148,7 +148,7 @@ fn with_full_window() -> Rig {
 }
 
 #[test]
-fn a_producer_that_outruns_the_disk_waits_alone_and_in_order() {
+fn a_producer_faster_than_the_disk_waits_in_order_without_delaying_other_partitions() {
     let mut rig = with_full_window();
     let mut held = rig.produce((2..6).map(|sequence| batch(id(1, 0), (7, sequence))));
     let other = rig.produce([batch(id(1, 1), (7, 0))]);
@@ -203,7 +203,7 @@ fn a_held_batch_does_not_keep_the_rest_of_its_request_in_memory() {
 }
 
 #[test]
-fn a_held_batch_that_an_election_rejects_is_not_overtaken() {
+fn a_queued_batch_rejected_by_a_leader_change_is_not_overtaken_by_later_batches() {
     let led_by = |leader, epoch| {
         PartitionRecord::try_from(StoredPartition {
             replicas: vec![BrokerId(1), BrokerId(2)],

@@ -2,7 +2,8 @@
 //! does not stall the other partitions of the shard (guarantee `tenant-fairness`).
 //!
 //! # Invariant
-//! Once an append is left for the next round, so is everything behind it for the same partition.
+//! Once an append is postponed to the next round, so is all later input of that kind for the same
+//! partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +17,14 @@ use crate::{
     partition::Now,
 };
 
-/// For how many partitions of one tenant a round creates segments, for producers and again for
-/// replication. Batches do not count, because a duplicate or rejected one creates nothing.
+/// Maximum number of one tenant's partitions that may create a segment in one round, counted
+/// separately for produced and replicated batches. The limit counts partitions instead of batches,
+/// because a duplicate or rejected batch creates no segment.
 const NEW_SEGMENTS_MAX: usize = 32;
 
 struct Budget<'a> {
     image: &'a Image,
-    /// By the owner of the topic.
+    /// The partitions that may create a segment in this round, by the owner of their topic.
     admitted: BTreeMap<&'a str, BTreeSet<PartitionId>>,
     postponed: BTreeSet<PartitionId>,
 }
@@ -71,7 +73,8 @@ impl Shard {
         }
     }
 
-    /// To a follower, a postponed frame is like one that the network has delayed.
+    /// Postpones the leaders' frames that would create too many segments in this round. That is
+    /// safe, because the follower cannot tell it from a network delay.
     pub(super) fn postpone_frames(&self, now: Now, inputs: &mut [Input]) {
         let count = |input: &Input| match input {
             Input::Frames(frames) => frames.len(),
@@ -145,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_beyond_the_limit_wait_with_those_behind_them() {
+    fn frames_beyond_the_new_segment_limit_are_postponed_with_their_partitions_later_frames() {
         let mut rig = Rig::new(|_| {});
         rig.apply(&topic(1, "t", 34, &on(1)));
         let mailbox = std::sync::Arc::clone(&rig.shard.env.mailbox);
@@ -160,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_counts_the_partitions_of_each_tenant() {
+    fn the_new_segment_limit_counts_partitions_per_tenant() {
         let mut rig = Rig::new(|_| {});
         rig.apply(&topic(1, "large", 40, &on(1)));
         rig.apply(&topic(2, "small", 1, &on(1)));

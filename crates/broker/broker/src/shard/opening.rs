@@ -35,7 +35,8 @@ pub(super) struct Opened {
     result: Result<Option<OpenedLog>, LogError>,
 }
 
-/// Takes the logs without a history from `logs` and creates them together, if there are many.
+/// Removes the brand-new logs from `logs` and creates them in bulk, if there are enough for that to
+/// be faster. Returns the created logs.
 pub(super) fn create_together(log_dir: &LogDir, logs: &mut Vec<Opening>) -> Vec<Opened> {
     let new = logs.iter().filter(|log| log.is_new(log_dir));
     let new = Vec::from_iter(new.map(|log| (&*log.topic, log.id)));
@@ -130,7 +131,8 @@ impl Shard {
         known.map(|location| location.disk.number)
     }
 
-    /// Returns the disk that has parked files of the partition. Otherwise chooses one.
+    /// Returns the disk that has a soft-deleted log of the partition, or the stray that it imports.
+    /// Without either, chooses a disk for a new log.
     pub(super) fn choose_disk(&self, id: PartitionId) -> usize {
         let stray = self
             .image
@@ -157,7 +159,8 @@ impl Shard {
             })
     }
 
-    /// Takes over the result of an [`Opening`]. The metadata may have changed since it was planned.
+    /// Applies the result of an [`Opening`]. The metadata may have changed since the opening was
+    /// planned.
     pub(super) fn on_opened(&mut self, now: Now, disk: usize, opened: Opened) {
         let Opened { id, topic, result } = opened;
         let location = Location {
@@ -167,7 +170,8 @@ impl Shard {
         let is_assigned = self.is_assigned(&self.image, id);
         match result {
             Ok(Some(log)) => self.adopt(disk, RecoveredLog::new(id, location.topic, log)),
-            // A purge may have overtaken the undelete, which is no damage.
+            // The replica is no longer assigned, so report no damage. For example, the topic may
+            // have been purged while its undeleted log was being opened.
             _ if !is_assigned => drop(self.slots.on_open_failed(id, location, Retry::NextTick)),
             Ok(None) => self.on_incomplete(location, id),
             Err(error) => self.on_open_failed(now, location, id, &error),

@@ -1,15 +1,17 @@
-//! Decides when a sync of the journal may begin while others are in flight (ADR 61).
+//! Decides when a journal sync may begin while earlier syncs are in flight (ADR 61).
 //!
-//! A network volume takes as long for several syncs as for one, so an append need not wait for the sync
-//! that it has just missed. A device that takes them in turn only gets slower, which pauses the overlap.
+//! A network volume completes several concurrent syncs as fast as one, so an append that has just
+//! missed a sync need not wait for it to end. A device that runs syncs one after another only gets
+//! slower with overlapping syncs. When that is measured, overlapping is paused.
 
 use ottla_types::MonotonicMs;
 
-/// The most syncs of one shard and disk in flight. They begin at even intervals.
+/// Maximum number of journal syncs in flight per shard and disk. They begin at even intervals.
 pub(crate) const SYNCS_MAX: usize = 5;
-/// With faster syncs, waiting costs less than waking another thread.
+/// Syncs faster than this never overlap, because waiting for one costs less than waking another
+/// thread.
 const SYNC_MICROS_MIN: u64 = 2_000;
-/// The longest pause, in syncs.
+/// Maximum number of syncs that run one at a time before overlapping is tried again.
 const PAUSE_MAX: u32 = 1_024;
 
 /// The syncs of one shard and disk.
@@ -17,11 +19,12 @@ const PAUSE_MAX: u32 = 1_024;
 pub(super) struct Overlap {
     in_flight: usize,
     last_begun: MonotonicMs,
-    /// The durations of the last syncs that began with none in flight, the latest first.
+    /// The durations of the last two syncs that began with no other in flight, the latest first.
     alone_micros: [u64; 2],
-    /// How many more syncs must run alone.
+    /// How many more syncs must run one at a time before overlapping is tried again.
     pause: u32,
-    /// The length of the last pause. It shrinks while overlapping syncs are fast.
+    /// The number of syncs for which overlapping was last paused. It doubles after a slow
+    /// overlapping sync, and shrinks after a fast one.
     backoff: u32,
 }
 
@@ -58,7 +61,8 @@ impl Overlap {
         }
     }
 
-    /// One slow sync says nothing about the device.
+    /// Returns the typical duration of a sync without overlap: the shorter of the last two, so that
+    /// one outlier is ignored.
     fn usual_micros(&self) -> u64 {
         self.alone_micros[0].min(self.alone_micros[1])
     }
@@ -71,7 +75,8 @@ mod tests {
     use super::*;
 
     /// Returns the mean milliseconds until an append is durable, with one append per millisecond.
-    /// `end_of` gets the begin of a sync and the end of the one before it.
+    /// `end_of` models the device: from a sync's start time and the previous sync's end time, it
+    /// computes the sync's end time.
     fn mean_wait_ms(end_of: impl Fn(u64, u64) -> u64) -> u64 {
         const APPENDS: u64 = 100_000;
         let mut overlap = Overlap::default();

@@ -164,7 +164,8 @@ impl Rig {
         assert!(self.shard.step(batch).is_none());
     }
 
-    /// Runs rounds, and all jobs but those of the I/O pool, until nothing is left to do at this time.
+    /// Runs rounds, and all jobs but those of the I/O pool, until nothing is left to do at this
+    /// time.
     pub(super) fn settle(&mut self) {
         loop {
             while let Some(sync) = self.shard.begin_sync() {

@@ -1,4 +1,5 @@
-//! Tests of replication after a failed append or read, and of logs that must first be fitted.
+//! Tests of replication after a failed append or read, and of logs that must be truncated or
+//! emptied before their replica takes a role.
 
 use std::sync::Arc;
 
@@ -53,8 +54,8 @@ fn replicate(rig: &mut Rig, offset: i32, is_corrupt: bool) -> i64 {
     send_frame(rig, kind, vec![bytes.freeze()], Offset::ZERO)
 }
 
-/// Sends the follower a frame of a leader that has committed and deleted all below `start`, and returns
-/// the follower's log end offset.
+/// Sends the follower a frame from a leader whose high watermark and log start offset are `start`.
+/// Returns the follower's log end offset.
 fn send_frame(rig: &mut Rig, kind: FrameKind, records: Vec<bytes::Bytes>, start: Offset) -> i64 {
     let id = id(1, 0);
     let frame = FrameInput {
@@ -81,7 +82,7 @@ fn send_frame(rig: &mut Rig, kind: FrameKind, records: Vec<bytes::Bytes>, start:
 }
 
 #[test]
-fn an_electable_follower_that_truncates_to_its_log_start_keeps_its_producers() {
+fn an_electable_follower_that_truncates_to_its_log_start_keeps_its_producer_state() {
     let mut rig = with_isr(2, vec![BrokerId(1), PEER]);
     let end = Offset::saturating(1);
     assert_eq!([0, 1].map(|at| replicate(&mut rig, at, false)), [1, 2]);
@@ -172,8 +173,8 @@ fn a_failed_read_for_a_follower_ends_only_its_subscription() {
     assert_eq!(rig.shard.env.metrics.corrupt_batches.get(), 0);
 }
 
-/// Applies `records` while the disk stalls, checks that the replica waits with its log unchanged, and
-/// returns the offset of the first batch that it takes afterwards.
+/// Applies `records` while the disk stalls, checks that the replica waits with its log unchanged,
+/// and returns the offset of the first batch that it takes afterwards.
 fn next_offset_after_a_stall(rig: &mut Rig, records: &[ottla_metadata::Record]) -> Vec<i64> {
     let status = |rig: &Rig| rig.parts.handle().replica_status(id(1, 0)).unwrap();
     let end = status(rig).log_end_offset;
@@ -186,7 +187,7 @@ fn next_offset_after_a_stall(rig: &mut Rig, records: &[ottla_metadata::Record]) 
     );
     rig.parts.disks[0].space.set_stalled(false);
     rig.tick(1);
-    // Records that are cut off are copied first.
+    // The records to be truncated are first saved as a stray.
     while let Some(job) = rig.parts.disks[0].io_pool.take() {
         job();
     }
@@ -223,7 +224,7 @@ fn a_new_leader_with_less_than_the_bucket_continues_at_its_end() {
 }
 
 #[test]
-fn a_promoted_leader_cuts_its_log_before_it_serves() {
+fn a_promoted_leader_truncates_its_log_to_the_consistent_cut_before_it_serves() {
     let (mut rig, mut later) = leader_with_three_records();
     let start = Offset::ZERO;
     let end = Offset::saturating(1);

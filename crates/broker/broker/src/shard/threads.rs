@@ -1,11 +1,12 @@
 //! Runs a shard on two threads that take turns.
 //!
-//! A thread that ends a round with a journal sync due gives up its turn and runs the sync itself,
-//! while the other thread handles new input. A lone request thus needs no handover to a flush thread
-//! and back, and a stalled disk still cannot block the shard (guarantee `slow-nodes-demoted`). Only
-//! one thread does so at a time: meanwhile, further syncs run on the journal pool of their disk.
+//! When a round ends with a journal sync due, its thread releases the shard and runs the sync
+//! itself, while the other thread handles new input. A single request thus needs no switch to a
+//! flush thread and back, and a stalled disk still cannot block the shard (guarantee
+//! `slow-nodes-demoted`). Only one of the two threads syncs at a time. Further syncs run on the
+//! journal pool of their disk.
 //!
-//! A network thread takes the turns in which only acknowledgements wait (ADR 69).
+//! If only follower acknowledgements are queued, a network thread runs the round itself (ADR 69).
 
 use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 
@@ -20,12 +21,13 @@ use crate::{
 };
 
 impl Shard {
-    /// Starts the mailbox's relay in `tasks`, and the threads, which end after the shard has handled a
-    /// request to stop.
+    /// Starts the shard's two threads, which end after a request to stop. Also spawns in `tasks`
+    /// the relay through which network tasks wake those threads.
     pub(crate) fn spawn(self, tasks: &TaskGroup) -> io::Result<[JoinHandle<()>; 2]> {
         let name = format!("shard-{}", self.number);
         let mailbox = Arc::clone(&self.env.mailbox);
-        // Never contended: only the thread that has the mailbox's turn locks it.
+        // This lock is never contended, because the mailbox lets only one thread run a round at a
+        // time.
         let slot = Arc::new(Mutex::new(Some(self)));
         let spawn = || {
             let slot = Arc::clone(&slot);

@@ -2,9 +2,9 @@
 //!
 //! # Invariants
 //! * Any input wakes a partition, and it gets a full tick before it sleeps again.
-//! * A partition sleeps only if no tick would change it. What can change that without input wakes
-//!   it: damage found by a reader, its share of a limit on all logs, and the expiration of
-//!   its producers.
+//! * A partition sleeps only if a tick would have nothing to do. Three things create work without
+//!   an input, and so wake it too: corruption found by a reader, a change of its share of a
+//!   broker-wide limit, and the expiration of its producers.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::{
     partition::{Activity, Now, Partition},
 };
 
-/// An idle partition is processed only once in this many ticks, which is a full tick.
+/// Every this many ticks there is a *full* tick, which also visits idle partitions.
 const IDLE_TICKS: u64 = 5;
 
 #[derive(Default)]
@@ -24,11 +24,12 @@ pub(super) struct Ticks {
     /// Number of timer ticks so far.
     count: u64,
     awake: BTreeSet<PartitionId>,
-    /// When sleeping partitions must check their producers. Outdated entries cause a spare tick.
+    /// When each sleeping partition must next expire idle producers. An outdated entry only causes
+    /// an unnecessary tick.
     alarms: BTreeSet<(MonotonicMs, PartitionId)>,
     /// The number of times that readers had found damage, as of the last full tick.
     damage_reports: u64,
-    /// Whether any log was limited at the last full tick.
+    /// Whether any log was over its share of the producer or segment limit at the last full tick.
     was_limited: bool,
 }
 
@@ -108,7 +109,7 @@ mod tests {
     use crate::shard::testing::{Rig, batch, id, on, topic};
 
     #[test]
-    fn an_exceeded_limit_wakes_only_the_logs_that_must_evict() {
+    fn an_exceeded_producer_limit_wakes_only_the_logs_that_must_evict() {
         let mut rig =
             Rig::new(|config| config.server.storage.state_bytes_max = 10 * PRODUCER_BYTES);
         rig.apply(&topic(1, "large", 20, &on(1)));

@@ -62,7 +62,8 @@ fn sent_after(
         let replica = (id, BrokerId(follower));
         let now = MonotonicMs(tick as u64 * 100);
         let log_bytes = 10_000 * MIB + tick * appended_per_second / 10;
-        // A byte is appended before each read, which must not pay for the read.
+        // One byte is appended before each read. That must not exempt the whole read from the
+        // throttle.
         for trickle in 0..1_000 {
             match throttle.reserve(replica, now, log_bytes + trickle, MIB) {
                 Grant::Unlimited => return None,
@@ -105,7 +106,7 @@ fn config(resource: ConfigResource, key: &str, value: &str) -> Record {
 }
 
 #[test]
-fn a_move_gets_its_rate_on_top_of_what_is_appended() {
+fn a_balancer_move_gets_its_throttled_rate_in_addition_to_the_appended_bytes() {
     for appended in [0, 500] {
         let surplus = sent(4, &[1, 2], true, appended * MIB).unwrap() - appended * 99 / 10;
         assert!((320..350).contains(&surplus), "{surplus}");

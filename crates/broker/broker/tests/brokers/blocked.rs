@@ -95,7 +95,7 @@ async fn a_blocked_leader_sends_its_clients_to_the_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_blocked_follower_sends_its_consumers_back_and_catches_up_later() {
+async fn a_blocked_follower_sends_its_consumers_back_to_the_leader_and_catches_up_later() {
     let cluster = Cluster::start_in_memory(3).await;
     let id = partition(cluster.create_topic("t", 1, 3, &[]).await, 0);
     cluster.produce_all(id, "first").await;
@@ -110,18 +110,20 @@ async fn a_blocked_follower_sends_its_consumers_back_and_catches_up_later() {
         panic!("{error:?}");
     };
     assert_eq!(named, leader.broker_id());
-    // Any earlier, the leader would redirect the consumer to the follower again.
+    // Wait for this first. Otherwise the leader would redirect the consumer to the blocked follower
+    // again.
     let isr = follower.image().partition(id).unwrap().isr().to_vec();
     assert!(!isr.contains(&follower.broker_id()));
 
-    // The follower drops this frame, and no later one shows the gap.
+    // The blocked follower drops this frame. No later frame reveals the gap, so the follower must
+    // resubscribe on its own.
     cluster.produce_all(id, "third").await;
     drop(frozen);
     cluster.wait_in_sync(id, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_disk_stops_no_replica_of_the_other_and_loses_nothing() {
+async fn a_frozen_disk_stops_no_replica_on_another_disk_and_loses_no_records() {
     let rig = Rig::start().await;
     let only = rig.create("only", &[1], "/a").await;
     let followed = rig.create("followed", &[2, 1], "/a").await;
@@ -132,7 +134,8 @@ async fn a_frozen_disk_stops_no_replica_of_the_other_and_loses_nothing() {
     let idempotent = || vec![entry(stuck, "second", Some((7, 0, 0)))];
     let pending = broker.produce(idempotent(), Acks::All, never());
 
-    // It must not hold up the connection, because it can be sent again.
+    // An idempotent batch is safe to retry, so it must fail early instead of blocking its
+    // connection.
     assert_eq!(answered(pending).await, [Err(ProduceError::TimedOut)]);
     let refused = produce(&broker, stuck, "no", Acks::All).await;
     assert_eq!(refused, Err(ProduceError::Throttled));

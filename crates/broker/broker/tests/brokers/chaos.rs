@@ -11,7 +11,8 @@ use crate::support::cluster::{Cluster, entry, partition, read_all};
 use ottla_broker::{Acks, BrokerHandle, Reader, ReplicaRole};
 use ottla_types::PartitionId;
 
-/// Of each producer. On a busy machine the test runs longer for them.
+/// The minimum number of acknowledged records per producer. On a busy machine the test runs longer
+/// to reach it.
 const RECORDS_MIN: usize = 42;
 const KILLS_MAX: usize = 60;
 

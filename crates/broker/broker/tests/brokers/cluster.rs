@@ -101,7 +101,7 @@ async fn a_controlled_shutdown_hands_over_and_restarts_clean() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_restart_loses_nothing_and_a_single_broker_serves_alone() {
+async fn a_full_restart_loses_no_records_and_a_single_broker_serves_alone() {
     let mut cluster = Cluster::start(1).await;
     let topic = cluster.create_topic("alone", 2, 1, &[]).await;
     let id = partition(topic, 1);

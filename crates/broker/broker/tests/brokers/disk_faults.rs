@@ -124,9 +124,10 @@ async fn only_the_replicas_that_fit_are_rebuilt() {
     for name in ["one", "two", "three"] {
         ids.push(rig.create(name, &[2, 1], "/b").await);
     }
-    // The disk has 1,024 GiB, so two are below its limit of 80%.
+    // The disk has 1,024 GiB, so only two of these replicas fit below its limit of 80%.
     rig.cluster.controller.set_partition_bytes(400 << 30);
-    // A leader without new metadata keeps them out of the ISR, so their copies do not end.
+    // Withhold metadata from the leader, so that it cannot add the rebuilt replicas to the ISR and
+    // their rebuilds stay unfinished.
     rig.cluster.stop(1).await;
     rig.cluster.controller.mute(Some(BrokerId(2)));
     rig.restart(&[("/a", &rig.a.clone())]).await;
@@ -134,7 +135,7 @@ async fn only_the_replicas_that_fit_are_rebuilt() {
     wait_for("the new logs", || rebuilding() >= 2).await;
     let offline = ids.iter().filter(|id| rig.record(**id).is_offline_on(ONE));
     assert_eq!(offline.count(), 1);
-    // They take no space in truth, so the third follows once they are complete.
+    // The replicas really take no space, so the third is rebuilt once the first two are complete.
     rig.cluster.controller.mute(None);
     for id in &ids {
         rig.wait_rebuilt(*id).await;
@@ -145,7 +146,7 @@ async fn only_the_replicas_that_fit_are_rebuilt() {
 async fn a_disk_is_reported_while_a_shard_is_blocked() {
     let rig = Rig::start().await;
     let id = rig.create("led", &[1, 2], "/a").await;
-    // The switch of a move syncs its source on the shard.
+    // Block the shard with a move, whose final switch syncs the source disk on the shard's thread.
     rig.a.set_faults(Faults {
         hold_syncs: true,
         ..Faults::default()

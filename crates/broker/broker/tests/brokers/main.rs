@@ -1,5 +1,5 @@
-//! Tests that need real threads or gRPC, with in-process brokers and an in-memory controller. All other
-//! tests of a cluster are scenarios of the simulator.
+//! Tests that need real threads or gRPC, with in-process brokers and an in-memory controller. All
+//! other tests of a cluster are scenarios of the simulator.
 
 #![allow(clippy::disallowed_methods, reason = "tests may spawn and sleep")]
 #![allow(clippy::unwrap_used, reason = "tests may panic")]

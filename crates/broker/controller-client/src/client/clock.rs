@@ -22,7 +22,8 @@ impl ControllerClient {
         self.inner.clock.load().reading(now, wall)
     }
 
-    /// Handles the medians in a heartbeat reply. Calls must not overlap.
+    /// Updates the clock with the cluster's median clock readings from a heartbeat response. Calls
+    /// must not overlap.
     pub fn on_clock_medians(&self, medians: Medians) {
         let (now, wall) = self.inner.host.clocks();
         let mut clock = **self.inner.clock.load();

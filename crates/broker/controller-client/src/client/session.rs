@@ -1,8 +1,8 @@
 //! Registers the broker and keeps its heartbeat stream to the active controller open.
 //!
-//! A broken stream is reopened quickly, because the controller fences the broker after a short grace
-//! period (ADR 4). A stale registration is replaced under a new incarnation id, unless another
-//! running process has taken it over.
+//! A broken stream is reopened quickly, because the controller fences the broker after a short
+//! grace period (ADR 4). A stale registration is replaced under a new incarnation id, unless
+//! another running process has taken it over.
 //!
 //! While replies are overdue the broker looks for a newer active controller, which would otherwise
 //! fence it. It keeps the stream meanwhile, because its controller may only be slow.
@@ -31,7 +31,7 @@ use crate::{
     controllers::{CallError, Target, reconnect_forever},
 };
 
-/// The least timeout for the first response of a controller.
+/// The minimum timeout for a controller's first response.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How late a heartbeat reply may be before the broker asks the other controllers.
 const REPLY_DELAY_MAX: Duration = Duration::from_millis(100);
@@ -43,9 +43,9 @@ const REGISTER_BACKOFF: Duration = Duration::from_millis(250);
 const INDEX_REPORT_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a newly elected controller gets to apply this broker's registration.
 const CONTROLLER_CATCH_UP: Duration = Duration::from_secs(1);
-/// The number of consecutive rejections in favor of a running broker after which this one gives up.
-/// The controller sends each only after a further heartbeat of that broker (guarantee
-/// `unique-node-identity`).
+/// This process gives up after its registration was rejected this many times in a row because
+/// another running process has the same node id. The controller sends each rejection only after a
+/// new heartbeat from that process (guarantee `unique-node-identity`).
 const DUPLICATE_REJECTIONS_MAX: u32 = 4;
 
 pub(super) async fn run(client: &ControllerClient) {
@@ -67,7 +67,8 @@ pub(super) async fn run(client: &ControllerClient) {
             }
         };
         client.on_session_closed();
-        // Follow a hint without backing off: a new controller's elections wait for this broker.
+        // If the controller named another as active, reconnect without a back-off, because the new
+        // controller's elections wait for this broker's heartbeat.
         let active = client.inner.controllers.active().borrow().clone();
         accepted || active.is_some_and(|(_, address)| address != target.1)
     })
@@ -84,7 +85,8 @@ async fn register(client: &ControllerClient, duplicate_rejections: &mut u32) {
     let command = Command::RegisterBroker(registration);
     let deadline = Instant::now() + REGISTER_TIMEOUT;
     if client.metadata().load().level() < command.since() {
-        // Only current metadata shows whether the cluster lacks the level.
+        // The registration may need a higher feature level than the local image shows. Bring the
+        // image up to date before concluding that the cluster lacks that level.
         let is_current = async {
             let is_formed = |image: &Image| image.cluster_id.is_some();
             client.metadata().until(is_formed).await;
@@ -124,7 +126,8 @@ async fn register(client: &ControllerClient, duplicate_rejections: &mut u32) {
                 .inner
                 .rejection
                 .send_replace(Some(reason.to_string()));
-            // Another attempt could succeed while the other broker restarts.
+            // Never try again: an attempt could succeed while the other broker restarts, and steal
+            // its id.
             std::future::pending().await
         }
         Ok((_, Outcome::Refused(reason))) => {
@@ -143,9 +146,9 @@ async fn register(client: &ControllerClient, duplicate_rejections: &mut u32) {
     }
 }
 
-/// Makes a snapshot of a running broker's directory recognizable as an older copy (guarantee
-/// `stale-disks-detected`). It would otherwise pass for the original if it were started again while
-/// that broker is down.
+/// Marks this log directory as an outdated copy, because it is a snapshot of a running broker's
+/// directory (guarantee `stale-disks-detected`). Otherwise it would pass for the original if it
+/// were started again while that broker is down.
 async fn mark_as_copy(client: &ControllerClient) {
     if let Some(Err(error)) = client.inner.host.persist_epoch(BrokerEpoch::ZERO).await {
         warn!(%error, "mark the log directory as a copy");
@@ -160,12 +163,14 @@ async fn find_successor(client: &ControllerClient, address: &str) -> Target {
         let accepted_at = client.inner.accepted_at.lock().unwrap_or(started);
         accepted_at.max(started) + client.heartbeat_interval() + REPLY_DELAY_MAX
     };
-    // Each voter is polled on its own, so that one that hangs does not delay the others.
+    // Poll each voter separately, so that a hanging voter does not delay finding the active
+    // controller.
     let poll = async |voter: Target| {
         while overdue_at() <= Instant::now() {
             let term = controllers.active_term(&voter.1, OPEN_TIMEOUT).await;
             let session = *client.inner.session.borrow();
-            // Without a stream, this broker may be waiting for a voter that was never active.
+            // Accept the same term too if no heartbeat stream is open, because this broker may be
+            // waiting for a voter that was never active.
             if term > Some(session.term) || (term == Some(session.term) && !session.connected) {
                 return Some(voter);
             }
@@ -234,7 +239,8 @@ async fn send_heartbeats(
                 false
             }
             () = sleep_until(index_reported_at + INDEX_REPORT_INTERVAL), if index_moved => {
-                (index_moved, index_reported_at) = (false, Instant::now());
+                index_moved = false;
+                index_reported_at = Instant::now();
                 true
             }
             reply = replies.message() => {
@@ -250,7 +256,8 @@ async fn send_heartbeats(
                     return accepted;
                 }
                 controllers.set_active(id, &address);
-                (accepted, replied_at) = (true, Instant::now());
+                accepted = true;
+                replied_at = Instant::now();
                 false
             }
         };

@@ -1,7 +1,7 @@
 //! Tracks the partition leaders that were fenced because their heartbeats timed out.
 //!
-//! Such a broker is frozen or cut off. It has closed no connection, so its clients still wait for
-//! it, unlike those of a broker that was killed or stopped.
+//! Such a broker is frozen or behind a network partition. It has closed no connection, so its
+//! clients still wait for it, unlike the clients of a broker that was killed or stopped.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,13 +13,13 @@ use ottla_types::{BrokerId, TopicId};
 
 use super::ControllerClient;
 
-/// A broker that led partitions when it was fenced for its silence.
+/// A broker that led partitions when it was fenced because its heartbeats timed out.
 #[derive(Clone, Debug)]
 pub struct SilentLeader {
     pub broker_id: BrokerId,
-    /// The topics of those partitions.
+    /// The topics in which the broker led a partition.
     pub topics: BTreeSet<TopicId>,
-    /// The index of the last image in which it was live.
+    /// The index of the last image in which the broker was not fenced.
     pub live_until: u64,
 }
 
@@ -32,13 +32,15 @@ impl SilentLeader {
 }
 
 impl ControllerClient {
-    /// Changes once for each new silent leader, just before the image does, so that the writes
-    /// which the fencing completes can already see it. An earlier one may be back.
+    /// Returns a receiver that changes once for each newly fenced silent leader. It changes just
+    /// before the image does, so that produce responses that the fencing unblocks can already see
+    /// it. Earlier entries of the list may have been unfenced since.
     pub fn silent_leaders(&self) -> watch::Receiver<Arc<Vec<SilentLeader>>> {
         self.inner.silent_leaders.subscribe()
     }
 
-    /// Publishes the silent leaders that `records` are about to fence in the image `before`.
+    /// Publishes the silent leaders that `records` fence. `before` is the image without those
+    /// records.
     pub(super) fn note_silent_leaders(
         &self,
         before: &Image,

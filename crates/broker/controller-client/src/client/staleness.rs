@@ -60,7 +60,7 @@ impl ControllerClient {
             .send_modify(|state| state.connected = false);
     }
 
-    /// Restarts the age of [`ControllerClient::staleness`], if the metadata is current.
+    /// If the metadata is current, records this moment as the start for the age in [`Staleness`].
     pub(super) fn note_if_current(&self) {
         if self.staleness().is_none() {
             *self.inner.current_at.lock() = self.inner.host.clocks().0;

@@ -17,7 +17,7 @@ use ottla_types::BrokerId;
 use super::ControllerClient;
 use crate::controllers::{CallError, reconnect_forever};
 
-/// The least timeout for the first response of a controller.
+/// The minimum timeout for a controller's first response.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a metadata update was not applied.
@@ -113,8 +113,8 @@ async fn subscribe(client: &ControllerClient) -> bool {
     }
 }
 
-/// Keeps the work off the thread that sends the heartbeats. Even a small update takes time in
-/// proportion to the image, and a tenant can cause many in a row (guarantee
+/// Applies an update on a blocking thread, so that it cannot delay the heartbeats. Even a small
+/// update takes time in proportion to the image, and a tenant can cause many in a row (guarantee
 /// `majority-stays-writable`).
 async fn apply_without_blocking(
     client: &ControllerClient,
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
     use crate::{ControllerClientConfig, Host, registration::tests::registration};
 
-    /// The index and `changed.all` flag of every image that the link delivered.
+    /// The index and `changed.all` flag of every image that the controller client delivered.
     type Delivered = Arc<Mutex<Vec<(u64, bool)>>>;
 
     impl Host for Delivered {
@@ -235,7 +235,7 @@ mod tests {
         }
     }
 
-    /// Returns a link that is registered with broker epoch 5.
+    /// Returns a controller client that is registered with broker epoch 5.
     fn client(cluster_id: Option<&str>) -> (ControllerClient, Delivered) {
         let config = ControllerClientConfig {
             broker_id: BrokerId(1),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_of_another_recovery_is_rejected() {
+    fn metadata_from_a_different_quorum_recovery_is_rejected() {
         let recovered = |index| {
             let mut image = image(index, "sent");
             let id = uuid::Uuid::from_u128(index.into());

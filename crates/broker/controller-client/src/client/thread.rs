@@ -1,6 +1,6 @@
-//! The thread of the controller link, and the calls that run on it.
+//! The thread of the controller client, and the calls that run on it.
 //!
-//! The link has its own runtime so that load on the data path never delays a heartbeat (guarantee
+//! The client has its own runtime so that load on the data path never delays a heartbeat (guarantee
 //! `majority-stays-writable`).
 
 use std::time::Duration;
@@ -64,9 +64,9 @@ impl ControllerClient {
     /// index and outcome.
     ///
     /// # Errors
-    /// The command is too large, no controller was active before the deadline, or the link has stopped.
-    /// The command may have been applied after [`ControllerError::TimedOut`], or if the link stopped
-    /// during the call.
+    /// Fails if the command is too large, no controller was active before the deadline, or the
+    /// client has stopped. The command may have been applied after [`ControllerError::TimedOut`],
+    /// or if the client stopped during the call.
     pub async fn execute(
         &self,
         command: Command,

@@ -29,7 +29,8 @@ impl Monitor {
         let mut sampled_at = Instant::now();
         loop {
             let now_ms = wall_ms();
-            // Round first, because the previous sleep may have ended just before its multiple.
+            // Round to the nearest interval first, because the previous sleep may have ended
+            // slightly early.
             let slot = (now_ms + THROUGHPUT_INTERVAL_MS / 2) / THROUGHPUT_INTERVAL_MS + 1;
             let time_ms = slot * THROUGHPUT_INTERVAL_MS;
             sleep(Duration::from_millis(time_ms.abs_diff(now_ms))).await;
@@ -55,7 +56,9 @@ impl Monitor {
         loop {
             sleep(interval).await;
             if self.advance_topics(mem::replace(&mut sampled_at, Instant::now()).elapsed()) {
-                // Copy the other brokers' samples while they are alive. An idle cluster stays quiet.
+                // Copy the other brokers' throughput samples now, so that they survive those
+                // brokers' failure. Skip this without traffic, so that an idle cluster sends no
+                // queries.
                 self.throughput().await;
             }
         }
@@ -88,7 +91,8 @@ impl Monitor {
             sleep(interval).await;
             let measured = self.measure(None).await;
             self.state.positions.expire(interval * STALE_INTERVALS);
-            let (mut sampled, now_ms) = (self.state.groups.lock(), wall_ms());
+            let mut sampled = self.state.groups.lock();
+            let now_ms = wall_ms();
             match measured {
                 Ok(mut measured) => {
                     for (id, group) in &mut measured {

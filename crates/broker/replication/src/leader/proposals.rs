@@ -20,7 +20,8 @@ impl Leader {
             .filter(|(broker, follower)| self.is_ready_to_join(now, **broker, follower))
             .map(|(broker, _)| *broker)
             .peekable();
-        // This runs for every append and acknowledgement, and almost always ends here.
+        // Return early without allocating if nothing changes, which is almost always: this function
+        // runs for every append and acknowledgement.
         let stays = |member: &BrokerId| !self.must_leave(now, *member) && !self.is_slow(*member);
         if !recovered && joiners.peek().is_none() && committed.iter().all(stays) {
             return;

@@ -134,7 +134,7 @@ fn high_watermark_waits_for_the_slowest_in_sync_follower() {
 }
 
 #[test]
-fn in_mode_ack_only_flushed_offsets_count_and_in_mode_page_the_log_end_does() {
+fn flushed_offsets_count_with_fsync_and_log_end_offsets_without() {
     let mut ack = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     ack.log(3, 10);
     ack.report(report(B2, 10, 10));
@@ -146,7 +146,7 @@ fn in_mode_ack_only_flushed_offsets_count_and_in_mode_page_the_log_end_does() {
 }
 
 #[test]
-fn a_switch_to_ack_mode_completes_once_the_isr_has_flushed() {
+fn a_switch_to_fsync_completes_once_the_isr_has_flushed() {
     let mut f = Fixture::new(FlushMode::PageCache, &[ME, B2]);
     f.log(0, 10);
     f.report(report(B2, 10, 0));
@@ -164,7 +164,7 @@ fn a_switch_to_ack_mode_completes_once_the_isr_has_flushed() {
 }
 
 #[test]
-fn below_min_isr_the_high_watermark_stands_still() {
+fn below_min_isr_the_high_watermark_does_not_advance() {
     let mut f = Fixture::new(FlushMode::Fsync, &[ME]);
     assert!(!f.leader.has_min_isr());
     f.log(10, 10);
@@ -172,7 +172,7 @@ fn below_min_isr_the_high_watermark_stands_still() {
 }
 
 #[test]
-fn a_follower_with_an_unconfirmed_offset_older_than_the_limit_leaves() {
+fn a_follower_that_lags_longer_than_the_limit_leaves_the_isr() {
     let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2, B3]);
     f.report(report(B3, 0, 0));
     f.tick(5_000);
@@ -195,7 +195,7 @@ fn a_follower_with_an_unconfirmed_offset_older_than_the_limit_leaves() {
 }
 
 #[test]
-fn under_steady_load_a_follower_that_is_never_at_the_end_stays() {
+fn a_follower_that_keeps_up_stays_in_the_isr_without_ever_reaching_the_log_end() {
     let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     for step in 1..500 {
         f.log(step * 10, step * 10);
@@ -205,7 +205,7 @@ fn under_steady_load_a_follower_that_is_never_at_the_end_stays() {
 }
 
 #[test]
-fn a_switch_to_ack_mode_completes_under_constant_load() {
+fn a_switch_to_fsync_completes_under_constant_load() {
     let mut f = Fixture::new(FlushMode::PageCache, &[ME, B2, B3]);
     f.log(0, 10);
     f.report(report(B2, 10, 0));
@@ -266,7 +266,7 @@ fn a_follower_with_a_full_disk_is_removed_immediately() {
 }
 
 #[test]
-fn a_proposed_member_stays_in_the_maximal_isr_until_resolved() {
+fn a_proposed_member_stays_in_the_maximal_isr_until_the_proposal_is_resolved() {
     let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
@@ -451,7 +451,7 @@ fn the_low_watermark_ignores_fenced_replicas_outside_the_isr() {
 }
 
 #[test]
-fn a_replica_below_an_acknowledged_low_watermark_cannot_join() {
+fn a_replica_below_an_acknowledged_low_watermark_cannot_join_the_isr() {
     let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
@@ -464,7 +464,7 @@ fn a_replica_below_an_acknowledged_low_watermark_cannot_join() {
 }
 
 #[test]
-fn a_replica_that_reports_no_log_start_can_join() {
+fn a_replica_that_reports_no_log_start_offset_can_join_the_isr() {
     let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));

@@ -1,5 +1,5 @@
-//! Changes directories on a disk's directory pool, in steps between which other jobs and commits get
-//! their turn.
+//! Creates and removes partition directories on a disk's directory pool. A job works in steps, so
+//! that other jobs and the fsyncs for producers can run in between.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use crate::{
     },
 };
 
-/// The directories of one step. They change concurrently, because each needs several syncs.
+/// Maximum number of directories in one step. They are handled concurrently, because each needs
+/// several fsyncs.
 const STEP_MAX: usize = 16;
 
 pub(super) struct Job {
@@ -77,7 +78,8 @@ impl Job {
         let pool = &self.disk.directory_pool;
         let tenant = self.tenant.as_ref();
         if self.removals.is_empty() {
-            // A sync of the whole file system can hold up commits for seconds.
+            // Creating many logs together syncs the whole file system, which can delay other fsyncs
+            // for seconds. So skip that shortcut while producers are waiting for this disk.
             let mut opened = match self.disk.budget.is_limited(self.clock.micros()) {
                 true => Vec::new(),
                 false => create_together(&log_dir, &mut self.openings),

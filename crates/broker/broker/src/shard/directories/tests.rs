@@ -50,7 +50,8 @@ fn retain(number: u128, name: &str) -> [Record; 1] {
     })]
 }
 
-/// Returns the state in leader epoch `epoch`, after a removal from the rig's broker in epoch 1.
+/// Returns a partition's metadata in leader epoch `epoch`, after a reassignment removed the test
+/// broker's replica in epoch 1.
 fn moved_to(broker: i32, epoch: i32) -> PartitionRecord {
     ottla_metadata::StoredPartition {
         leader_epoch: LeaderEpoch::saturating(epoch),
@@ -61,7 +62,7 @@ fn moved_to(broker: i32, epoch: i32) -> PartitionRecord {
     .unwrap()
 }
 
-/// Returns a rig with the large topic 1, whose first partition has a record.
+/// Returns a test broker that hosts the large topic 1, whose first partition has one record.
 fn written() -> Rig {
     let mut rig = Rig::new(|_| {});
     rig.announce(&topic(1, "t", MANY, &on(1)));
@@ -76,7 +77,7 @@ fn append(rig: &mut Rig, number: u128, sequence: i32) -> i64 {
 }
 
 #[test]
-fn a_round_changes_no_directory_and_a_small_topic_passes_a_large_one() {
+fn directories_are_created_off_the_shard_and_a_small_topic_overtakes_a_large_one() {
     let mut rig = Rig::new(|_| {});
     rig.announce(&topic(1, "a", 100, &on(1)));
     rig.announce(&topic(2, "b", 100, &on(1)));
@@ -175,7 +176,7 @@ fn an_undelete_keeps_the_records_whether_or_not_the_removal_has_begun() {
 }
 
 #[test]
-fn a_clean_shutdown_completes_the_jobs_that_have_not_begun() {
+fn a_clean_shutdown_completes_the_directory_jobs_that_have_not_begun() {
     let mut rig = written();
     rig.announce(&retain(1, "t"));
     rig.announce(&owned_by("t", topic(2, "other", MANY, &on(1))));
@@ -191,7 +192,7 @@ fn a_clean_shutdown_completes_the_jobs_that_have_not_begun() {
 }
 
 #[test]
-fn a_purge_leaves_a_log_alone_while_it_is_restored() {
+fn a_purge_does_not_delete_a_log_that_is_being_undeleted() {
     let mut rig = written();
     rig.announce(&retain(1, "t"));
     rig.settle();

@@ -94,7 +94,7 @@ impl Cluster {
         config.server.cluster.shutdown_timeout_ms = self.shutdown_timeout_ms;
         config.journal.file_bytes = 256 << 10;
         config.server.threads.flush_threads = 4;
-        // A disk that hangs keeps two of them.
+        // A hanging disk occupies two of these threads.
         config.server.threads.io_threads = if self.disks.contains_key(&id) { 4 } else { 2 };
         config.server.replication.replica_lag_time_max_ms = 2_000;
         config.server.storage.has_default_reserves = false;

@@ -37,7 +37,7 @@ struct State {
     next_stream: u64,
     /// The broker from which metadata updates are withheld.
     muted: Option<BrokerId>,
-    /// The size that the balancer knows of every partition.
+    /// The size in bytes that the balancer assumes for every partition.
     partition_bytes: u64,
 }
 
@@ -194,7 +194,8 @@ impl FakeController {
         }
     }
 
-    /// Stands in for the detector, but only for hangs: on a busy machine, anything can be slow.
+    /// Replaces the controller's slow-node detector. It demotes only for hangs, because on a busy
+    /// test machine anything can be slow.
     fn demote_hung(&self, beat: &Heartbeat, broker: &BrokerRecord) {
         let Some(settings) = self.image().detector_settings(Duration::from_millis(2_500)) else {
             return;

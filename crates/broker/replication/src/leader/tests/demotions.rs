@@ -13,7 +13,7 @@ fn demote(f: &mut Fixture, brokers: &[BrokerId], isr: &[BrokerId]) -> Vec<Effect
 }
 
 #[test]
-fn slowness_never_takes_the_isr_below_two_or_below_min_isr() {
+fn demotions_never_shrink_the_isr_below_two_or_below_min_isr() {
     let all = [ME, B2, B3];
     for (min_insync_replicas, left) in [(1, Some(vec![ME, B3])), (3, None)] {
         let mut f = Fixture::new(FlushMode::Fsync, &all);
@@ -29,7 +29,7 @@ fn slowness_never_takes_the_isr_below_two_or_below_min_isr() {
 }
 
 #[test]
-fn a_demoted_follower_neither_joins_nor_delays_until_it_is_needed() {
+fn a_demoted_follower_neither_joins_the_isr_nor_delays_commits_until_it_is_needed() {
     let mut f = Fixture::new(FlushMode::Fsync, &[ME, B3]);
     demote(&mut f, &[B2], &[ME, B3]);
     assert_eq!(proposed(&f.report(report(B2, 0, 0))), None);
@@ -42,13 +42,14 @@ fn a_demoted_follower_neither_joins_nor_delays_until_it_is_needed() {
 }
 
 #[test]
-fn a_returning_follower_replaces_a_demoted_one() {
+fn a_returning_follower_replaces_a_demoted_one_in_the_isr() {
     let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     assert_eq!(proposed(&demote(&mut f, &[B2], &[ME, B2])), None);
     assert_eq!(proposed(&f.report(report(B3, 0, 0))), Some(vec![ME, B3]));
 }
 
-/// Returns the ISR that the leader proposes while B2 confirms each append only after 400 ms.
+/// Returns the ISR that the leader proposes while broker 2 acknowledges each append only after 400
+/// ms.
 fn proposed_under_load(f: &mut Fixture) -> Option<Vec<BrokerId>> {
     (1..10).find_map(|end| {
         f.log(end, end);
@@ -63,7 +64,7 @@ fn proposed_under_load(f: &mut Fixture) -> Option<Vec<BrokerId>> {
 }
 
 #[test]
-fn a_needed_follower_joins_although_it_never_comes_close() {
+fn a_demoted_follower_that_the_isr_needs_joins_although_it_always_lags() {
     for (fitness, isr, expected) in [
         (Fitness::Demoted, &[ME][..], Some(vec![ME, B2])),
         (Fitness::Demoted, &[ME, B3], None),

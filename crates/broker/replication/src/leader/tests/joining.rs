@@ -22,7 +22,7 @@ fn nearly_caught_up() -> Fixture {
 }
 
 #[test]
-fn a_nearly_caught_up_follower_can_join() {
+fn a_nearly_caught_up_follower_can_join_the_isr() {
     let mut f = nearly_caught_up();
     assert_eq!(
         proposed(&f.report(report(B3, 12, 12))),
