@@ -205,7 +205,7 @@ impl Disk {
     /// Returns whether a move can add `bytes` and still leave twice the produce reserve free. That
     /// margin keeps the move from blocking producers or causing an early purge of deleted topics.
     /// Returns true if the free space is unknown.
-    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+    pub(crate) fn has_space_for(&self, bytes: u64) -> bool {
         let needed = bytes.saturating_add(self.reserves.produce_bytes.saturating_mul(2));
         !self.space.is_blocked(Writer::Producer)
             && self
@@ -297,7 +297,7 @@ impl Space {
 
     /// Returns whether a mirror or a restore may append. They stop a quarter of the reserve before
     /// producers do, so that their bulk copying never blocks a producer.
-    pub(crate) fn has_room_for_copy(&self, produce_free_bytes_min: u64) -> bool {
+    pub(crate) fn has_space_for_copy(&self, produce_free_bytes_min: u64) -> bool {
         let limit = !self.inverted_limits[Writer::Producer as usize].load(Ordering::Relaxed);
         let room = limit.saturating_sub(self.appended_bytes.load(Ordering::Relaxed));
         room > produce_free_bytes_min / 4

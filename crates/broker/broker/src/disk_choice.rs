@@ -36,7 +36,7 @@ impl Move {
 }
 
 #[derive(Default)]
-pub(crate) struct Wishes {
+pub(crate) struct DiskRequests {
     pub(crate) moves: BTreeMap<PartitionId, Move>,
     /// The disks that an operator requested for replicas that are not on this broker yet (KIP-113).
     pub(crate) awaited: BTreeMap<(String, PartitionIndex), usize>,
@@ -48,8 +48,8 @@ pub(crate) struct Wishes {
 
 #[derive(Default)]
 pub(crate) struct DiskChoice {
-    pub(crate) wishes: Mutex<Wishes>,
-    pub(crate) wishes_changed: Notify,
+    pub(crate) requests: Mutex<DiskRequests>,
+    pub(crate) requests_changed: Notify,
     /// The credit of each disk in the weighted round-robin for new replicas.
     credits: Mutex<Vec<f64>>,
 }
@@ -75,8 +75,8 @@ impl DiskChoice {
         let topic = image.topic_name(id.topic_id).unwrap_or_default();
         let key = (topic.to_owned(), id.partition);
         let asked = {
-            let wishes = self.wishes.lock();
-            [wishes.awaited.get(&key), wishes.rebuilds.get(&id)].map(|disk| disk.copied())
+            let requests = self.requests.lock();
+            [requests.awaited.get(&key), requests.rebuilds.get(&id)].map(|disk| disk.copied())
         };
         asked.into_iter().flatten().find(is_fit).unwrap_or_else(|| {
             let free = |disk: &Arc<Disk>| {
@@ -100,14 +100,14 @@ impl DiskChoice {
                     .iter_mut()
                     .for_each(|weight| *weight = weight.filter(|free| *free >= least));
             }
-            take_turn(&mut self.credits.lock(), &weights)
+            pick_weighted(&mut self.credits.lock(), &weights)
         })
     }
 }
 
 /// Picks a disk by weighted round-robin, skipping disks without a weight. Always picking the
 /// emptiest disk would put all partitions of a new topic on it.
-pub(crate) fn take_turn(credits: &mut Vec<f64>, weights: &[Option<u64>]) -> usize {
+pub(crate) fn pick_weighted(credits: &mut Vec<f64>, weights: &[Option<u64>]) -> usize {
     credits.resize(weights.len(), 0.0);
     let total: f64 = weights.iter().flatten().map(|weight| *weight as f64).sum();
     let mut best: Option<usize> = None;
@@ -139,13 +139,13 @@ mod tests {
         let mut credits = Vec::new();
         let mut counts = [0; 3];
         let weights = [Some(100), None, Some(300)];
-        assert_eq!(take_turn(&mut Vec::new(), &weights), 2);
+        assert_eq!(pick_weighted(&mut Vec::new(), &weights), 2);
         for _ in 0..8 {
-            counts[take_turn(&mut credits, &weights)] += 1;
+            counts[pick_weighted(&mut credits, &weights)] += 1;
         }
         assert_eq!(counts, [2, 0, 6]);
         // A disk that was skipped gets no extra replicas later to make up for it.
-        let turns = [(); 3].map(|()| take_turn(&mut credits, &[Some(1); 3]));
+        let turns = [(); 3].map(|()| pick_weighted(&mut credits, &[Some(1); 3]));
         assert_eq!(turns, [0, 1, 2]);
     }
 }

@@ -79,12 +79,12 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
     let mut left_out = 0;
     loop {
         controller_client.fed().await;
-        let has_marks = |image: &Image| {
+        let has_faults = |image: &Image| {
             let mut own = image.partitions_of(shared.config.broker_id);
             own.any(|(_, record)| record.disk_fault(shared.config.broker_id).is_some())
         };
-        let is_marked = has_marks(&controller_client.metadata().load());
-        if !has_several && !is_marked {
+        let is_faulty = has_faults(&controller_client.metadata().load());
+        if !has_several && !is_faulty {
             // With a single disk, replicas have a fault only after a start with fewer directories.
             return;
         }
@@ -99,23 +99,23 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
             }
             continue;
         }
-        let is_troubled = is_marked
+        let has_disk_problem = is_faulty
             || disks
                 .iter()
                 .any(|disk| disk.is_degraded() || disk.is_dropped.load(SeqCst));
         let epoch = controller_client.broker_epoch();
-        let has_news = |image: &Image| {
-            image.index > index && (is_troubled || controller_client.broker_epoch() != epoch)
+        let has_changed = |image: &Image| {
+            image.index > index && (has_disk_problem || controller_client.broker_epoch() != epoch)
         };
-        let news = async {
-            controller_client.metadata().until(has_news).await;
+        let changed = async {
+            controller_client.metadata().until(has_changed).await;
             // Limit the rate of reports, because each one visits every partition.
             clock.sleep(RETRY_DELAY).await;
         };
         tokio::select! {
             biased;
             () = shared.disk_changed.notified() => {}
-            () = news => {}
+            () = changed => {}
             () = clock.sleep(IDLE_INTERVAL) => {}
         }
     }

@@ -58,7 +58,7 @@ impl FlushTask {
     /// Queues the flush on the flush pool. `bytes` is the size of the appends that wait for it.
     pub(crate) fn submit(mut self, disk: &Disk, bytes: usize) {
         if self.job.is_awaited() {
-            disk.budget.on_commit(self.clock.micros());
+            disk.budget.on_awaited_sync(self.clock.micros());
             // The journal's files are created on demand, after the first small append asks for
             // them.
             disk.wake_journal();

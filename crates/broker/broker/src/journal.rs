@@ -41,7 +41,7 @@ impl JournalSync {
         let clock = &self.clock;
         let now = clock.now();
         let begun = self.begun;
-        disk.budget.on_commit(begun);
+        disk.budget.on_awaited_sync(begun);
         let done = disk
             .flushes
             .during(now, || disk.log_dir.sync_journal(self.commits, now));

@@ -27,7 +27,7 @@ use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 pub(crate) use follower::{CreditGuard, Outbound, SendQueue};
 
 /// The kind of stream on which a broker pings another. It carries no partition data.
-pub(crate) const PING_LANE: u32 = 2;
+pub(crate) const PING_STREAM: u32 = 2;
 
 /// The kind of stream that carries new appends, subscriptions and acknowledgements.
 pub(crate) const LIVE_STREAM: u32 = 0;
@@ -46,7 +46,7 @@ const CONTROL_FRAMES_MAX: usize = 1 << 20;
 /// A message to a follower that is still being filled. The follower applies its `frames` first,
 /// then its `entries`.
 #[derive(Default)]
-struct Draft {
+struct PendingMessage {
     frames: Vec<Frame>,
     entries: Vec<Entry>,
     /// The batches of `entries`.
@@ -56,9 +56,9 @@ struct Draft {
 }
 
 #[derive(Default)]
-struct LaneState {
-    drafts: VecDeque<Draft>,
-    /// The number of frames in `drafts`.
+struct StreamState {
+    messages: VecDeque<PendingMessage>,
+    /// The number of frames in `messages`.
     frame_count: usize,
     /// The latest unsent high watermark and log start offset of each partition.
     marks: IndexMap<PartitionId, Entry>,
@@ -72,7 +72,7 @@ struct LaneState {
     closed: bool,
 }
 
-impl LaneState {
+impl StreamState {
     /// Returns whether a partition may send `bytes` of records. If not, it waits for credit.
     fn admit(&mut self, id: PartitionId, bytes: usize, window: usize) -> bool {
         if self.closed {
@@ -91,26 +91,28 @@ impl LaneState {
 
     /// Uses `bytes` of flow-control credit, and returns the last queued message, or a new one if
     /// those bytes do not fit into it.
-    fn reserve(&mut self, bytes: usize) -> &mut Draft {
-        let is_full = |draft: &Draft| draft.bytes > 0 && draft.bytes + bytes > MESSAGE_BYTES_MAX;
-        if self.drafts.back().is_none_or(is_full) {
-            self.drafts.push_back(Draft::default());
+    fn reserve(&mut self, bytes: usize) -> &mut PendingMessage {
+        let is_full = |pending: &PendingMessage| {
+            pending.bytes > 0 && pending.bytes + bytes > MESSAGE_BYTES_MAX
+        };
+        if self.messages.back().is_none_or(is_full) {
+            self.messages.push_back(PendingMessage::default());
         }
         self.used += bytes;
-        let draft = self.drafts.back_mut().expect("the queue is not empty");
-        draft.bytes += bytes;
-        draft
+        let pending = self.messages.back_mut().expect("the queue is not empty");
+        pending.bytes += bytes;
+        pending
     }
 
     fn push_frame(&mut self, frame: Frame, bytes: usize) {
         // Start a new message if the last one has entries. The follower applies a message's frames
         // first, so this frame would overtake them.
         if self
-            .drafts
+            .messages
             .back()
-            .is_some_and(|draft| !draft.entries.is_empty())
+            .is_some_and(|pending| !pending.entries.is_empty())
         {
-            self.drafts.push_back(Draft::default());
+            self.messages.push_back(PendingMessage::default());
         }
         self.reserve(bytes).frames.push(frame);
         self.frame_count += 1;
@@ -119,7 +121,7 @@ impl LaneState {
 
 /// The flow-control window and the message format of a replica stream.
 #[derive(Clone, Copy)]
-pub(crate) struct LaneSettings {
+pub(crate) struct StreamSettings {
     /// The most bytes for which the follower has not returned credit.
     pub(crate) window_bytes: usize,
     pub(crate) encoding: Encoding,
@@ -129,9 +131,9 @@ pub(crate) struct LaneSettings {
 }
 
 #[cfg(test)]
-impl LaneSettings {
-    pub(crate) fn for_tests(window_bytes: usize) -> LaneSettings {
-        LaneSettings {
+impl StreamSettings {
+    pub(crate) fn for_tests(window_bytes: usize) -> StreamSettings {
+        StreamSettings {
             window_bytes,
             encoding: Encoding::Blocks,
             marks_interval: Duration::from_millis(5),
@@ -140,28 +142,28 @@ impl LaneSettings {
 }
 
 /// The leader's send queue for one replica stream to one follower.
-pub(crate) struct Lane {
+pub(crate) struct FollowerStream {
     pub(crate) number: u64,
     pub(crate) follower: BrokerId,
     pub(crate) incarnation: BrokerEpoch,
-    settings: LaneSettings,
-    state: Mutex<LaneState>,
+    settings: StreamSettings,
+    state: Mutex<StreamState>,
     notify: Notify,
 }
 
-impl Lane {
+impl FollowerStream {
     pub(crate) fn new(
         number: u64,
         follower: BrokerId,
         incarnation: BrokerEpoch,
-        settings: LaneSettings,
-    ) -> Lane {
-        Lane {
+        settings: StreamSettings,
+    ) -> FollowerStream {
+        FollowerStream {
             number,
             follower,
             incarnation,
             settings,
-            state: Mutex::new(LaneState::default()),
+            state: Mutex::new(StreamState::default()),
             notify: Notify::new(),
         }
     }
@@ -192,21 +194,21 @@ impl Lane {
         true
     }
 
-    /// Like [`Lane::push_data`], for newly appended batches with a total size of `bytes`. They may
+    /// Like [`FollowerStream::push_data`], for newly appended batches with a total size of `bytes`. They may
     /// be held back to share a message with other partitions, so the caller must call
-    /// [`Lane::wake`].
+    /// [`FollowerStream::wake`].
     pub(crate) fn push_batches(&self, entry: Entry, batches: &[Bytes], bytes: usize) -> bool {
         let mut state = self.state.lock();
         if !state.admit(entry.subscription.id, bytes, self.window_bytes()) {
             return false;
         }
-        let draft = state.reserve(bytes);
-        draft.records.extend_from_slice(batches);
-        draft.entries.push(Entry {
+        let pending = state.reserve(bytes);
+        pending.records.extend_from_slice(batches);
+        pending.entries.push(Entry {
             record_buffers: batches.len(),
             ..entry
         });
-        if draft.bytes >= EARLY_SEND_BYTES {
+        if pending.bytes >= EARLY_SEND_BYTES {
             drop(state);
             self.wake();
         }
@@ -224,7 +226,7 @@ impl Lane {
     }
 
     /// Queues a frame without records immediately. Its producer state uses up credit, so check
-    /// [`Lane::has_credit`] before adding any.
+    /// [`FollowerStream::has_credit`] before adding any.
     pub(crate) fn push_control(&self, frame: Frame) {
         let mut state = self.state.lock();
         if state.closed {
@@ -242,7 +244,7 @@ impl Lane {
     }
 
     /// Queues a high watermark and log start offset update, replacing the partition's unsent one.
-    /// Returns whether the caller must call [`Lane::wake`], because the sender has no timer.
+    /// Returns whether the caller must call [`FollowerStream::wake`], because the sender has no timer.
     #[must_use]
     pub(crate) fn push_marks(&self, entry: Entry) -> bool {
         let mut state = self.state.lock();
@@ -286,7 +288,7 @@ impl Lane {
     pub(crate) fn close(&self) -> bool {
         let mut state = self.state.lock();
         let was_closed = std::mem::replace(&mut state.closed, true);
-        state.drafts.clear();
+        state.messages.clear();
         state.marks.clear();
         drop(state);
         self.notify.notify_one();
@@ -301,7 +303,7 @@ impl Lane {
         if state.closed {
             return Ok(None);
         }
-        if state.drafts.is_empty() {
+        if state.messages.is_empty() {
             // An idle stream sends offset updates immediately. A busy one batches them for
             // `marks_interval`.
             state.marks_due.take_if(|due| *due <= now);
@@ -309,15 +311,16 @@ impl Lane {
                 return Err(state.marks_due);
             }
         }
-        let mut draft = state.drafts.pop_front().unwrap_or_default();
-        state.frame_count -= draft.frames.len();
-        draft.entries.extend(state.marks.values());
+        let mut pending = state.messages.pop_front().unwrap_or_default();
+        state.frame_count -= pending.frames.len();
+        pending.entries.extend(state.marks.values());
         state.marks.clear();
         state.marks.shrink_to(KEPT_CAPACITY);
         state.marks_due = Some(now + self.settings.marks_interval);
         drop(state);
         let encoding = self.settings.encoding;
-        let message = LeaderMessage::new(encoding, draft.frames, &draft.entries, draft.records);
+        let message =
+            LeaderMessage::new(encoding, pending.frames, &pending.entries, pending.records);
         Ok(Some(message))
     }
 
@@ -344,12 +347,12 @@ mod tests {
 
     use super::*;
 
-    fn lane() -> Lane {
-        Lane::new(
+    fn stream() -> FollowerStream {
+        FollowerStream::new(
             1,
             BrokerId(2),
             BrokerEpoch::ZERO,
-            LaneSettings::for_tests(100),
+            StreamSettings::for_tests(100),
         )
     }
 
@@ -372,43 +375,46 @@ mod tests {
 
     #[test]
     fn a_frame_does_not_overtake_the_batches_before_it() {
-        let lane = lane();
+        let stream = stream();
         for _ in 0..2 {
-            lane.push_control(Frame::default());
-            assert!(lane.push_batches(entry(), &["a".into()], 1));
+            stream.push_control(Frame::default());
+            assert!(stream.push_batches(entry(), &["a".into()], 1));
         }
         for _ in 0..2 {
-            let message = lane.take(Instant::now()).unwrap().unwrap();
+            let message = stream.take(Instant::now()).unwrap().unwrap();
             assert_eq!((message.frames.len(), message.block_records.len()), (1, 1));
         }
     }
 
     #[test]
     fn offset_updates_wake_only_a_sender_without_a_timer() {
-        let lane = lane();
-        let wakes = || lane.push_marks(entry());
+        let stream = stream();
+        let wakes = || stream.push_marks(entry());
         let now = Instant::now();
-        let is_sent = |at| lane.take(at).is_ok();
-        let due = now + lane.settings.marks_interval;
+        let is_sent = |at| stream.take(at).is_ok();
+        let due = now + stream.settings.marks_interval;
         assert!(wakes() && is_sent(now));
-        assert_eq!(lane.take(now), Err(Some(due)));
+        assert_eq!(stream.take(now), Err(Some(due)));
         assert!(!wakes() && !is_sent(now) && is_sent(due));
-        assert_eq!(lane.take(due + lane.settings.marks_interval), Err(None));
+        assert_eq!(stream.take(due + stream.settings.marks_interval), Err(None));
         assert!(wakes());
     }
 
     #[test]
     fn producer_state_counts_towards_the_size_of_a_message_and_the_window() {
-        let lane = lane();
+        let stream = stream();
         let frame = Frame {
             producers: vec![0; MESSAGE_BYTES_MAX].into(),
             ..Frame::default()
         };
-        lane.push_control(frame.clone());
-        lane.push_control(frame);
-        assert_eq!(lane.take(Instant::now()).unwrap().unwrap().frames.len(), 1);
-        assert!(!lane.has_credit());
-        lane.return_credit(2 * MESSAGE_BYTES_MAX as u64);
-        assert!(lane.has_credit());
+        stream.push_control(frame.clone());
+        stream.push_control(frame);
+        assert_eq!(
+            stream.take(Instant::now()).unwrap().unwrap().frames.len(),
+            1
+        );
+        assert!(!stream.has_credit());
+        stream.return_credit(2 * MESSAGE_BYTES_MAX as u64);
+        assert!(stream.has_credit());
     }
 }

@@ -103,10 +103,10 @@ impl BrokerHandle {
     pub fn replica_location(&self, id: PartitionId) -> Option<(usize, Option<FutureReplica>)> {
         // Read the move before the replica's disk, so that a move that ends in between shows as
         // either under way or done.
-        let wish = self
+        let request = self
             .shared
             .disk_choice
-            .wishes
+            .requests
             .lock()
             .moves
             .get(&id)
@@ -114,14 +114,14 @@ impl BrokerHandle {
         let handle = self.shared.registry.get(id)?;
         let disk = handle.disk();
         let view = handle.view.load();
-        let future = wish
-            .filter(|wish| wish.target != disk)
-            .map(|wish| FutureReplica {
-                log_dir: wish.target,
-                size_bytes: wish.size_bytes,
+        let future = request
+            .filter(|request| request.target != disk)
+            .map(|request| FutureReplica {
+                log_dir: request.target,
+                size_bytes: request.size_bytes,
                 offset_lag: view
                     .log_end_offset
-                    .since(wish.end_offset.max(view.log_start_offset))
+                    .since(request.end_offset.max(view.log_start_offset))
                     .max(0),
             });
         Some((disk, future))
@@ -170,7 +170,7 @@ impl BrokerHandle {
             .map_or(0, |handle| handle.view.load().size_bytes())
             .saturating_sub(copy.map_or(0, |copy| copy.size_bytes));
         let cannot_move = target.log_dir.failed()
-            || !(stays || target.has_room_for(missing_bytes))
+            || !(stays || target.has_space_for(missing_bytes))
             || record.is_some_and(|record| record.is_offline_on(self.broker_id()))
             || handle
                 .as_ref()
@@ -181,32 +181,32 @@ impl BrokerHandle {
         if !stays && is_cordoned(&shared.config, &image, target.log_dir.path()) {
             return Err(MoveError::Cordoned);
         }
-        let mut wishes = shared.disk_choice.wishes.lock();
+        let mut requests = shared.disk_choice.requests.lock();
         let has_choice = disks.len() > 1;
         let Some(handle) = handle else {
             if has_choice {
-                if wishes.awaited.len() >= AWAITED_MAX {
-                    wishes.awaited.pop_first();
+                if requests.awaited.len() >= AWAITED_MAX {
+                    requests.awaited.pop_first();
                 }
-                wishes
+                requests
                     .awaited
                     .insert((topic.to_owned(), partition), target.number);
             }
             return Err(record.map_or(MoveError::UnknownPartition, |_| MoveError::NoReplica));
         };
         if has_choice {
-            let known = wishes
+            let known = requests
                 .moves
                 .get(&handle.id)
-                .filter(|wish| wish.target == target.number);
-            let wish = Move {
+                .filter(|request| request.target == target.number);
+            let request = Move {
                 is_automatic: false,
                 ..known.copied().unwrap_or(Move::to(target.number))
             };
-            wishes.moves.insert(handle.id, wish);
-            wishes.pinned.insert(handle.id);
-            wishes.awaited.remove(&(topic.to_owned(), partition));
-            shared.disk_choice.wishes_changed.notify_one();
+            requests.moves.insert(handle.id, request);
+            requests.pinned.insert(handle.id);
+            requests.awaited.remove(&(topic.to_owned(), partition));
+            shared.disk_choice.requests_changed.notify_one();
         }
         Ok(())
     }

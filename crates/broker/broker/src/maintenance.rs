@@ -69,7 +69,7 @@ pub(crate) async fn empty_trash(shared: Arc<Shared>, disk: Arc<Disk>) {
         let budget = Arc::clone(&disk.budget);
         let timer = clock.clone();
         // On a nearly full disk, deleted segments do not wait for `file.delete.delay.ms`.
-        let is_full = !disk.space.has_room_for_copy(disk.reserves.produce_bytes);
+        let is_full = !disk.space.has_space_for_copy(disk.reserves.produce_bytes);
         let step = move || {
             let begun = timer.micros();
             let has_more = if is_full {
@@ -113,7 +113,7 @@ async fn checkpoint(shared: &Shared, disk: &Disk, written: &mut Vec<PartitionMar
     if !disk.has_new_views.swap(false, Ordering::SeqCst) {
         return;
     }
-    let marks = published_marks(&shared.registry, disk.number);
+    let marks = published_offsets(&shared.registry, disk.number);
     if marks == *written {
         return;
     }
@@ -238,7 +238,7 @@ impl SpaceLimits {
 
 /// Returns the offsets to checkpoint for every open log of a disk, from the published partition
 /// views.
-fn published_marks(registry: &PartitionRegistry, disk: usize) -> Vec<PartitionMarks> {
+fn published_offsets(registry: &PartitionRegistry, disk: usize) -> Vec<PartitionMarks> {
     let all = registry.all();
     let mut marks: Vec<PartitionMarks> = all
         .values()
@@ -287,7 +287,7 @@ mod tests {
         let space = crate::disk::Space::default();
         assert!(!space.is_blocked(Writer::Producer));
         space.set([100, 700, 800]);
-        assert!(space.has_room_for_copy(396) && !space.has_room_for_copy(400));
+        assert!(space.has_space_for_copy(396) && !space.has_space_for_copy(400));
         space.on_appended(100);
         assert!(space.is_blocked(Writer::Producer) && !space.is_blocked(Writer::Follower));
         space.on_appended(600);

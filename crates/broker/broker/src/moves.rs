@@ -97,8 +97,8 @@ pub(crate) async fn run(
     }
     loop {
         let mut is_busy = false;
-        for (handle, wish) in mover.reconcile().await {
-            is_busy |= mover.advance(&handle, wish).await;
+        for (handle, request) in mover.reconcile().await {
+            is_busy |= mover.advance(&handle, request).await;
         }
         mover.purge_sources();
         mover.balance();
@@ -111,7 +111,7 @@ pub(crate) async fn run(
             } else {
                 PAUSE
             };
-            let changed = disk_choice.wishes_changed.notified();
+            let changed = disk_choice.requests_changed.notified();
             let _ = clock.timeout_at(clock.next_tick(pause), changed).await;
         }
     }
@@ -124,7 +124,7 @@ impl Mover {
         let is_wanted = |(id, running): &(PartitionId, Running)| {
             wanted
                 .get(id)
-                .is_some_and(|(_, wish)| wish.target == running.target.number)
+                .is_some_and(|(_, request)| request.target == running.target.number)
         };
         let (continuing, ended): (BTreeMap<_, _>, BTreeMap<_, _>) =
             std::mem::take(&mut self.running)
@@ -139,7 +139,7 @@ impl Mover {
         for disk in self.disks.iter() {
             let incoming = wanted
                 .iter()
-                .filter(|(_, (_, wish))| wish.target == disk.number);
+                .filter(|(_, (_, request))| request.target == disk.number);
             if disk
                 .log_dir
                 .set_moving_in(incoming.map(|(id, _)| *id).collect())
@@ -149,13 +149,13 @@ impl Mover {
                 disk.io_pool.submit(move || drop(log_dir.recount_strays()));
             }
         }
-        for (id, (handle, wish)) in &wanted {
+        for (id, (handle, request)) in &wanted {
             if !self.running.contains_key(id) {
-                let target = Arc::clone(&self.disks[wish.target]);
-                self.leftovers.remove(&(*id, wish.target));
+                let target = Arc::clone(&self.disks[request.target]);
+                self.leftovers.remove(&(*id, request.target));
                 let mut copy = target.log_dir.begin_copy(&handle.topic, *id);
                 info!(topic = %handle.topic, partition = %id.partition, to = %target.log_dir.path().display(),
-                    automatic = wish.is_automatic, "moving replica");
+                    automatic = request.is_automatic, "moving replica");
                 // Create the copy's directory now, so that the move resumes after a restart. If
                 // that fails, the first copy step reports the error.
                 let log_dir = Arc::clone(&target.log_dir);
@@ -175,8 +175,9 @@ impl Mover {
                 );
             }
         }
-        let is_responsive = |(handle, wish): &(Arc<PartitionHandle>, Move)| {
-            !self.disks[handle.disk()].space.stalled() && !self.disks[wish.target].space.stalled()
+        let is_responsive = |(handle, request): &(Arc<PartitionHandle>, Move)| {
+            !self.disks[handle.disk()].space.stalled()
+                && !self.disks[request.target].space.stalled()
         };
         wanted
             .into_values()
@@ -189,28 +190,28 @@ impl Mover {
     fn wanted(&self) -> BTreeMap<PartitionId, (Arc<PartitionHandle>, Move)> {
         let shared = &self.shared;
         let image = self.shared.image.load_full();
-        let wishes = &mut *shared.disk_choice.wishes.lock();
-        wishes.awaited.retain(|(topic, partition), target| {
+        let requests = &mut *shared.disk_choice.requests.lock();
+        requests.awaited.retain(|(topic, partition), target| {
             let id = image.topic_ids.get(topic).map(|&topic_id| PartitionId {
                 topic_id,
                 partition: *partition,
             });
             let arrived = id.filter(|id| shared.registry.contains(*id));
-            wishes
+            requests
                 .moves
                 .extend(arrived.map(|id| (id, Move::to(*target))));
-            wishes.pinned.extend(arrived);
+            requests.pinned.extend(arrived);
             arrived.is_none()
         });
         let mut wanted = BTreeMap::new();
-        wishes.moves.retain(|id, wish| {
+        requests.moves.retain(|id, request| {
             let handle = shared.registry.get(*id);
-            let Some(handle) = handle.filter(|handle| handle.disk() != wish.target) else {
+            let Some(handle) = handle.filter(|handle| handle.disk() != request.target) else {
                 return false;
             };
-            let target = &self.disks[wish.target];
+            let target = &self.disks[request.target];
             let view = handle.view.load();
-            let missing_bytes = view.size_bytes().saturating_sub(wish.size_bytes);
+            let missing_bytes = view.size_bytes().saturating_sub(request.size_bytes);
             let running = self.running.get(id);
             let segments = view.reader.as_ref().map_or(0, LogReader::segment_count);
             let reason = if target.log_dir.failed() || view.failed {
@@ -220,7 +221,7 @@ impl Mover {
                 "a log directory has stalled"
             } else if segments > shared.config.moved_segments_max {
                 "the log has too many segments"
-            } else if !target.has_room_for(missing_bytes) {
+            } else if !target.has_space_for(missing_bytes) {
                 "the replica does not fit on the target"
             } else if is_cordoned(&shared.config, &image, target.log_dir.path()) {
                 "the target is cordoned"
@@ -229,13 +230,13 @@ impl Mover {
             } else if running.is_some_and(|running| running.progress.is_stuck()) {
                 "the log is damaged, or grows faster than it is copied"
             } else {
-                wanted.insert(*id, (handle, *wish));
+                wanted.insert(*id, (handle, *request));
                 return true;
             };
             error!(topic = %handle.topic, partition = %id.partition, reason, "gave up moving replica");
             shared.metrics.abandoned_moves.inc();
-            if wish.is_automatic {
-                wishes.pinned.insert(*id);
+            if request.is_automatic {
+                requests.pinned.insert(*id);
             }
             false
         });
@@ -243,11 +244,11 @@ impl Mover {
     }
 
     /// Waits for the throttle, or does one step of a move. Returns false if nothing progressed.
-    async fn advance(&mut self, handle: &PartitionHandle, wish: Move) -> bool {
+    async fn advance(&mut self, handle: &PartitionHandle, request: Move) -> bool {
         let shared = Arc::clone(&self.shared);
         let id = handle.id;
         let rate = throttle::rate(&shared.image.load(), shared.config.broker_id, RATE);
-        let rate = rate.or(wish.is_automatic.then_some(AUTOMATIC_BYTES_PER_SECOND));
+        let rate = rate.or(request.is_automatic.then_some(AUTOMATIC_BYTES_PER_SECOND));
         if rate == Some(0) {
             return false;
         }
@@ -321,9 +322,9 @@ impl Mover {
             let Some((stepped, end_offset, returned)) = target.flush_pool.run(step).await else {
                 return Ok(false);
             };
-            if let Some(wish) = shared.disk_choice.wishes.lock().moves.get_mut(&id) {
-                wish.size_bytes = returned.size_bytes();
-                wish.end_offset = end_offset;
+            if let Some(request) = shared.disk_choice.requests.lock().moves.get_mut(&id) {
+                request.size_bytes = returned.size_bytes();
+                request.end_offset = end_offset;
             }
             let (bytes, is_complete) = stepped.as_ref().map_or((0, false), |outcome| *outcome);
             self.charge(rate, bytes);
@@ -376,14 +377,14 @@ impl Mover {
         }
         let image = shared.image.load_full();
         let all = shared.registry.all();
-        let mut wishes = shared.disk_choice.wishes.lock();
-        wishes.pinned.retain(|id| all.contains_key(id));
-        wishes.rebuilds.retain(|id, _| !all.contains_key(id));
+        let mut requests = shared.disk_choice.requests.lock();
+        requests.pinned.retain(|id| all.contains_key(id));
+        requests.rebuilds.retain(|id, _| !all.contains_key(id));
         let describe = |disk: &Arc<Disk>| {
             let is_usable = !disk.log_dir.failed() && !disk.space.stalled();
             let space = disk.space.measured.lock().filter(|_| is_usable)?;
             let replicas = all.values().filter(|handle| {
-                handle.disk() == disk.number && !wishes.pinned.contains(&handle.id)
+                handle.disk() == disk.number && !requests.pinned.contains(&handle.id)
             });
             // Skip replicas outside the ISR: they are still catching up, so their size is not
             // final. On a full disk include them, because they can only catch up on another disk.
@@ -409,12 +410,12 @@ impl Mover {
         if let Some((id, target)) =
             next_move(&disks, shared.config.server.storage.imbalance_percent_max)
         {
-            let wish = Move {
+            let request = Move {
                 is_automatic: true,
                 ..Move::to(target)
             };
-            wishes.moves.entry(id).or_insert(wish);
-            shared.disk_choice.wishes_changed.notify_one();
+            requests.moves.entry(id).or_insert(request);
+            shared.disk_choice.requests_changed.notify_one();
         }
     }
 }

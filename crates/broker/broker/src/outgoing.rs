@@ -7,22 +7,22 @@ use ottla_replication::BrokerMap;
 use ottla_rpc::block::Progress;
 use ottla_types::BrokerId;
 
-use crate::{lane::Lane, replica_fetcher::Fetchers};
+use crate::{lane::FollowerStream, replica_fetcher::Fetchers};
 
 /// The replication messages of one shard round. Each shard has its own buffer, so that a blocked
 /// shard does not delay the messages of other shards.
 #[derive(Default)]
 pub(crate) struct Outgoing {
-    lanes: RefCell<Vec<Arc<Lane>>>,
+    streams: RefCell<Vec<Arc<FollowerStream>>>,
     acks_by_leader: RefCell<BrokerMap<Vec<Progress>>>,
 }
 
 impl Outgoing {
-    /// Records that `lane` has queued messages, so that [`Outgoing::send`] wakes its task.
-    pub(crate) fn add_lane(&self, lane: &Arc<Lane>) {
-        let mut lanes = self.lanes.borrow_mut();
-        if !lanes.iter().any(|known| Arc::ptr_eq(known, lane)) {
-            lanes.push(Arc::clone(lane));
+    /// Records that `stream` has queued messages, so that [`Outgoing::send`] wakes its task.
+    pub(crate) fn add_stream(&self, stream: &Arc<FollowerStream>) {
+        let mut streams = self.streams.borrow_mut();
+        if !streams.iter().any(|known| Arc::ptr_eq(known, stream)) {
+            streams.push(Arc::clone(stream));
         }
     }
 
@@ -33,8 +33,8 @@ impl Outgoing {
 
     /// Wakes the streams that have data for followers, and queues the acknowledgements for leaders.
     pub(crate) fn send(&self, fetchers: &Fetchers) {
-        for lane in self.lanes.borrow_mut().drain(..) {
-            lane.wake();
+        for stream in self.streams.borrow_mut().drain(..) {
+            stream.wake();
         }
         for (leader, acks) in self.acks_by_leader.take().iter() {
             fetchers.acknowledge(*leader, acks);

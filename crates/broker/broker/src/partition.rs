@@ -274,7 +274,7 @@ impl Partition {
     /// Finishes a shard round: starts a flush if one is needed, then calls
     /// [`Partition::announce_changes`]. Returns the deadline of the next retry, if any.
     pub(crate) fn finish_round(&mut self, env: &Env, now: Now) -> Option<MonotonicMs> {
-        self.start_flush_in_mode_ack(env);
+        self.start_flush_if_fsync(env);
         self.announce_changes(env, now)
     }
 

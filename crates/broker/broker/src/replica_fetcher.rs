@@ -40,7 +40,7 @@ use ottla_tasks::{Backoff, RepeatedFailure, Task, TaskGroup, next_tick};
 use ottla_types::{BrokerId, Level, with_causes};
 
 use crate::{
-    lane::{Outbound, SendQueue},
+    lane::{CATCH_UP_STREAM, LIVE_STREAM, Outbound, SendQueue},
     mailbox::{FrameInput, Input, Router},
 };
 
@@ -64,7 +64,7 @@ pub(crate) const HTTP2_WINDOW_BYTES: u32 = 64 << 20;
 type StreamError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The connection state for one leader.
-struct Link {
+struct LeaderConnection {
     leader: BrokerId,
     /// Number of local replicas that follow this leader.
     wanted: AtomicUsize,
@@ -93,15 +93,15 @@ impl StreamErrors {
         u64::try_from(elapsed.as_millis()).unwrap_or(0)
     }
 
-    fn record(&mut self, leader: BrokerId, lane: u32, error: &dyn std::error::Error) {
+    fn record(&mut self, leader: BrokerId, kind: u32, error: &dyn std::error::Error) {
         self.forget_if_over();
         let now_ms = self.now_ms();
         if self.repeated.on_failure(now_ms) {
             let error = with_causes(error);
-            warn!(%leader, lane, error, "replica stream keeps failing");
+            warn!(%leader, stream = kind, error, "replica stream keeps failing");
             self.persistent = Some(error);
         } else {
-            debug!(%leader, lane, %error, "replica stream failed");
+            debug!(%leader, stream = kind, %error, "replica stream failed");
         }
     }
 
@@ -122,7 +122,7 @@ pub(crate) struct Fetchers {
     runtime: Option<tokio::runtime::Handle>,
     tasks: TaskGroup,
     shutdown: CancellationToken,
-    links: Mutex<HashMap<BrokerId, Arc<Link>>>,
+    connections: Mutex<HashMap<BrokerId, Arc<LeaderConnection>>>,
     /// The pings that the simulator has yet to deliver. Always empty in production.
     driven_pings: Mutex<Vec<ping::Ping>>,
     /// A self-reference for spawning stream tasks.
@@ -144,7 +144,7 @@ impl Fetchers {
             runtime,
             shutdown: tasks.token().clone(),
             tasks,
-            links: Mutex::new(HashMap::new()),
+            connections: Mutex::new(HashMap::new()),
             driven_pings: Mutex::default(),
             this: Weak::clone(this),
         })
@@ -152,14 +152,16 @@ impl Fetchers {
 
     /// Counts one more replica as following `leader`. The first one causes the streams to connect.
     pub(crate) fn acquire(&self, leader: BrokerId) {
-        let link = self.link(leader);
-        link.wanted.fetch_add(1, Ordering::SeqCst);
-        link.wake.notify_waiters();
+        let connection = self.connection(leader);
+        connection.wanted.fetch_add(1, Ordering::SeqCst);
+        connection.wake.notify_waiters();
     }
 
     /// Counts one replica fewer as following `leader`. The streams close when none is left.
     pub(crate) fn release(&self, leader: BrokerId) {
-        self.link(leader).wanted.fetch_sub(1, Ordering::SeqCst);
+        self.connection(leader)
+            .wanted
+            .fetch_sub(1, Ordering::SeqCst);
     }
 
     pub(crate) fn take_pings(&self) -> Vec<ping::Ping> {
@@ -167,16 +169,16 @@ impl Fetchers {
     }
 
     pub(crate) fn is_up(&self, leader: BrokerId) -> bool {
-        self.link(leader).up.load(Ordering::SeqCst)
+        self.connection(leader).up.load(Ordering::SeqCst)
     }
 
     /// Returns whether the stream to `leader` broke recently and has not reconnected, which
     /// suggests that the leader is dead.
     pub(crate) fn is_suspect(&self, leader: BrokerId) -> bool {
-        let links = self.links.lock();
-        links.get(&leader).is_some_and(|link| {
-            link.wanted.load(Ordering::SeqCst) > 0
-                && link
+        let connections = self.connections.lock();
+        connections.get(&leader).is_some_and(|connection| {
+            connection.wanted.load(Ordering::SeqCst) > 0
+                && connection
                     .broke
                     .lock()
                     .is_some_and(|at| at.elapsed() < SUSPECT_FOR)
@@ -185,16 +187,16 @@ impl Fetchers {
 
     /// Returns the error with which the streams to `leader` have been failing for several seconds.
     pub(crate) fn persistent_error(&self, leader: BrokerId) -> Option<String> {
-        let links = self.links.lock();
-        let mut errors = links.get(&leader)?.errors.lock();
+        let connections = self.connections.lock();
+        let mut errors = connections.get(&leader)?.errors.lock();
         errors.forget_if_over();
         errors.persistent.clone()
     }
 
     pub(crate) fn follows(&self, leader: BrokerId) -> bool {
-        let links = self.links.lock();
-        let link = links.get(&leader);
-        link.is_some_and(|link| link.wanted.load(Ordering::SeqCst) > 0)
+        let connections = self.connections.lock();
+        let connection = connections.get(&leader);
+        connection.is_some_and(|connection| connection.wanted.load(Ordering::SeqCst) > 0)
     }
 
     /// Queues a subscription. It is dropped if the stream is down, and the partition resubscribes
@@ -210,18 +212,18 @@ impl Fetchers {
     }
 
     fn send(&self, leader: BrokerId, change: impl FnOnce(&mut Outbound)) {
-        let out = self.link(leader).live.lock().clone();
+        let out = self.connection(leader).live.lock().clone();
         if let Some(out) = out {
             out.with(change);
         }
     }
 
-    fn link(&self, leader: BrokerId) -> Arc<Link> {
-        let mut links = self.links.lock();
-        if let Some(link) = links.get(&leader) {
-            return Arc::clone(link);
+    fn connection(&self, leader: BrokerId) -> Arc<LeaderConnection> {
+        let mut connections = self.connections.lock();
+        if let Some(connection) = connections.get(&leader) {
+            return Arc::clone(connection);
         }
-        let link = Arc::new(Link {
+        let connection = Arc::new(LeaderConnection {
             leader,
             wanted: AtomicUsize::new(0),
             wake: Notify::new(),
@@ -230,34 +232,34 @@ impl Fetchers {
             live: Mutex::new(None),
             errors: Mutex::default(),
         });
-        links.insert(leader, Arc::clone(&link));
-        drop(links);
+        connections.insert(leader, Arc::clone(&connection));
+        drop(connections);
         if let (Some(this), Some(runtime)) = (self.this.upgrade(), &self.runtime) {
-            for lane in 0..2 {
+            for kind in [LIVE_STREAM, CATCH_UP_STREAM] {
                 let this = Arc::clone(&this);
-                let link = Arc::clone(&link);
-                let fetching = async move { this.run(link, lane).await };
+                let connection = Arc::clone(&connection);
+                let fetching = async move { this.run(connection, kind).await };
                 let task = Task::vital("replica_fetcher", fetching).stops_itself();
                 self.tasks.spawn_on(task, runtime);
             }
         }
-        link
+        connection
     }
 
     /// Keeps one stream to a leader connected while any replica needs it, reconnecting with
     /// back-off.
-    async fn run(&self, link: Arc<Link>, lane: u32) {
+    async fn run(&self, connection: Arc<LeaderConnection>, kind: u32) {
         let mut backoff = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
         while !self.shutdown.is_cancelled() {
             // Create the future before checking `wanted`, so that no notification in between is
             // missed.
-            let acquired = link.wake.notified();
-            if link.wanted.load(Ordering::SeqCst) == 0 {
+            let acquired = connection.wake.notified();
+            if connection.wanted.load(Ordering::SeqCst) == 0 {
                 self.shutdown.run_until_cancelled(acquired).await;
                 continue;
             }
-            let connected = match self.target(link.leader) {
-                Some(target) => self.connect_and_serve(&link, lane, &target).await,
+            let connected = match self.target(connection.leader) {
+                Some(target) => self.connect_and_serve(&connection, kind, &target).await,
                 None => false,
             };
             if connected {
@@ -292,14 +294,19 @@ impl Fetchers {
     }
 
     /// Runs one connection until it ends. Returns whether it was established.
-    async fn connect_and_serve(&self, link: &Arc<Link>, lane: u32, target: &Target) -> bool {
-        let serve = self.serve(link, lane, target);
+    async fn connect_and_serve(
+        &self,
+        connection: &Arc<LeaderConnection>,
+        kind: u32,
+        target: &Target,
+    ) -> bool {
+        let serve = self.serve(connection, kind, target);
         tokio::select! {
             () = self.shutdown.cancelled() => false,
             served = serve => match served {
                 Ok(()) => true,
                 Err(error) => {
-                    link.errors.lock().record(link.leader, lane, &*error);
+                    connection.errors.lock().record(connection.leader, kind, &*error);
                     false
                 }
             },
@@ -338,27 +345,37 @@ impl Fetchers {
             .await??)
     }
 
-    async fn serve(&self, link: &Arc<Link>, lane: u32, target: &Target) -> Result<(), StreamError> {
-        let out = Arc::new(SendQueue::new(lane, target.encoding));
-        let hello = self.hello(link.leader, lane, target);
+    async fn serve(
+        &self,
+        connection: &Arc<LeaderConnection>,
+        kind: u32,
+        target: &Target,
+    ) -> Result<(), StreamError> {
+        let out = Arc::new(SendQueue::new(kind, target.encoding));
+        let hello = self.hello(connection.leader, kind, target);
         out.with(|outbound| outbound.hello = Some(hello));
         let outbound = futures::stream::unfold(Arc::clone(&out), |out| async move {
             Some((out.next().await?, out))
         });
-        let mut inbound = self.open(link.leader, target, Box::pin(outbound)).await?;
-        info!(leader = %link.leader, lane, address = %target.address, "replica stream up");
-        let session = self.begin(link, lane, &out);
-        let mut outdated = pin!(self.until_outdated(link, &out, target));
+        let mut inbound = self
+            .open(connection.leader, target, Box::pin(outbound))
+            .await?;
+        info!(leader = %connection.leader, stream = kind, address = %target.address, "replica stream up");
+        let session = self.begin(connection, kind, &out);
+        let mut outdated = pin!(self.until_outdated(connection, &out, target));
         loop {
             let message = tokio::select! {
                 message = inbound.message() => message,
                 () = &mut outdated => return Ok(()),
             };
             match message {
-                Ok(Some(message)) => self.receive(link.leader, &out, message)?,
+                Ok(Some(message)) => self.receive(connection.leader, &out, message)?,
                 Ok(None) => break,
                 Err(error) => {
-                    link.errors.lock().record(link.leader, lane, &error);
+                    connection
+                        .errors
+                        .lock()
+                        .record(connection.leader, kind, &error);
                     break;
                 }
             }
@@ -368,39 +385,49 @@ impl Fetchers {
     }
 
     /// Waits until no replica needs the stream to `target`, or either broker has registered again.
-    async fn until_outdated(&self, link: &Link, out: &SendQueue, target: &Target) {
+    async fn until_outdated(
+        &self,
+        connection: &LeaderConnection,
+        out: &SendQueue,
+        target: &Target,
+    ) {
         let mut changes = self.controller_client.metadata().changes();
-        while link.wanted.load(Ordering::SeqCst) > 0
-            && self.target(link.leader).as_ref() == Some(target)
+        while connection.wanted.load(Ordering::SeqCst) > 0
+            && self.target(connection.leader).as_ref() == Some(target)
         {
             let _ = timeout_at(next_tick(CHECK_INTERVAL), changes.changed()).await;
             out.flush_credit();
         }
     }
 
-    fn hello(&self, leader: BrokerId, lane: u32, target: &Target) -> Hello {
+    fn hello(&self, leader: BrokerId, kind: u32, target: &Target) -> Hello {
         Hello {
             cluster_id: target.cluster_id.clone(),
             follower_id: self.broker_id.get(),
             follower_broker_epoch: target.broker_epoch,
             leader_id: leader.get(),
-            lane,
+            lane: kind,
             blocks: target.encoding == Encoding::Blocks,
         }
     }
 
-    fn begin(&self, link: &Arc<Link>, lane: u32, out: &Arc<SendQueue>) -> LinkSession {
-        if lane == 0 {
-            *link.live.lock() = Some(Arc::clone(out));
-            *link.broke.lock() = None;
-            link.up.store(true, Ordering::SeqCst);
-            let leader = link.leader;
+    fn begin(
+        &self,
+        connection: &Arc<LeaderConnection>,
+        kind: u32,
+        out: &Arc<SendQueue>,
+    ) -> ConnectedStream {
+        if kind == LIVE_STREAM {
+            *connection.live.lock() = Some(Arc::clone(out));
+            *connection.broke.lock() = None;
+            connection.up.store(true, Ordering::SeqCst);
+            let leader = connection.leader;
             self.router.post_all(|| Input::StreamUp { leader });
         }
-        LinkSession {
+        ConnectedStream {
             router: Arc::clone(&self.router),
-            link: Arc::clone(link),
-            lane,
+            connection: Arc::clone(connection),
+            kind,
             out: Arc::clone(out),
         }
     }
@@ -447,29 +474,29 @@ struct Target {
 }
 
 /// Guard for a connected replica stream. Dropping it closes the send queue and notifies the shards.
-struct LinkSession {
+struct ConnectedStream {
     router: Arc<Router>,
-    link: Arc<Link>,
-    lane: u32,
+    connection: Arc<LeaderConnection>,
+    kind: u32,
     out: Arc<SendQueue>,
 }
 
-impl LinkSession {
+impl ConnectedStream {
     /// Records that the leader or the network closed the stream.
     fn broke(&self) {
-        if self.lane == 0 {
-            *self.link.broke.lock() = Some(Instant::now());
+        if self.kind == LIVE_STREAM {
+            *self.connection.broke.lock() = Some(Instant::now());
         }
     }
 }
 
-impl Drop for LinkSession {
+impl Drop for ConnectedStream {
     fn drop(&mut self) {
         self.out.with(|outbound| outbound.closed = true);
-        if self.lane == 0 {
-            self.link.up.store(false, Ordering::SeqCst);
-            *self.link.live.lock() = None;
-            let leader = self.link.leader;
+        if self.kind == LIVE_STREAM {
+            self.connection.up.store(false, Ordering::SeqCst);
+            *self.connection.live.lock() = None;
+            let leader = self.connection.leader;
             self.router.post_all(|| Input::StreamDown { leader });
         }
     }

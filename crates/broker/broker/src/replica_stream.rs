@@ -35,7 +35,7 @@ use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::{
     config::BrokerConfig,
-    lane::{Lane, LaneSettings, PING_LANE},
+    lane::{CATCH_UP_STREAM, FollowerStream, LIVE_STREAM, PING_STREAM, StreamSettings},
     mailbox::{AckInput, Input, Router, SubscribeInput},
 };
 
@@ -50,15 +50,15 @@ const MARKS_INTERVAL: Duration = Duration::from_millis(20);
 const SERVING_MARKS_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Closes a follower's send queue when its gRPC response stream is dropped.
-struct LaneGuard {
-    lane: Arc<Lane>,
+struct StreamGuard {
+    stream: Arc<FollowerStream>,
     streams: Arc<FollowerStreams>,
     kind: u32,
 }
 
-impl Drop for LaneGuard {
+impl Drop for StreamGuard {
     fn drop(&mut self) {
-        self.streams.remove(self.kind, &self.lane);
+        self.streams.remove(self.kind, &self.stream);
     }
 }
 
@@ -66,7 +66,7 @@ impl Drop for LaneGuard {
 pub(crate) struct FollowerStreams {
     config: Arc<BrokerConfig>,
     router: Arc<Router>,
-    lanes: Mutex<HashMap<(BrokerId, u32), Arc<Lane>>>,
+    by_follower: Mutex<HashMap<(BrokerId, u32), Arc<FollowerStream>>>,
     next_number: AtomicU64,
     image: MetadataCache,
     tasks: TaskTracker,
@@ -84,7 +84,7 @@ impl FollowerStreams {
         FollowerStreams {
             config,
             router,
-            lanes: Mutex::new(HashMap::new()),
+            by_follower: Mutex::new(HashMap::new()),
             next_number: AtomicU64::new(1),
             image,
             tasks,
@@ -93,42 +93,42 @@ impl FollowerStreams {
     }
 
     /// Returns the catch-up stream of the same follower and broker epoch as `live`, if one is open.
-    pub(crate) fn catch_up_lane(&self, live: &Lane) -> Option<Arc<Lane>> {
-        let lanes = self.lanes.lock();
-        let lane = lanes.get(&(live.follower, 1))?;
-        (lane.incarnation == live.incarnation).then(|| Arc::clone(lane))
+    pub(crate) fn catch_up_stream(&self, live: &FollowerStream) -> Option<Arc<FollowerStream>> {
+        let by_follower = self.by_follower.lock();
+        let stream = by_follower.get(&(live.follower, CATCH_UP_STREAM))?;
+        (stream.incarnation == live.incarnation).then(|| Arc::clone(stream))
     }
 
-    pub(crate) fn open(&self, hello: &Hello) -> Result<Arc<Lane>, Status> {
+    pub(crate) fn open(&self, hello: &Hello) -> Result<Arc<FollowerStream>, Status> {
         let (follower, incarnation) =
             hello::check(hello, self.config.broker_id, &self.image.load())?;
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let lane = Arc::new(Lane::new(
+        let stream = Arc::new(FollowerStream::new(
             number,
             follower,
             incarnation,
             self.settings_for(hello),
         ));
-        let mut lanes = self.lanes.lock();
+        let mut by_follower = self.by_follower.lock();
         let slot = (follower, hello.lane);
-        if lanes
+        if by_follower
             .get(&slot)
             .is_some_and(|known| known.incarnation > incarnation)
         {
             return Err(hello::reject("a newer incarnation is connected"));
         }
-        let old = lanes.insert(slot, Arc::clone(&lane));
-        drop(lanes);
+        let old = by_follower.insert(slot, Arc::clone(&stream));
+        drop(by_follower);
         if let Some(old) = old {
             self.end(hello.lane, &old);
         }
-        Ok(lane)
+        Ok(stream)
     }
 
-    fn settings_for(&self, hello: &Hello) -> LaneSettings {
+    fn settings_for(&self, hello: &Hello) -> StreamSettings {
         let replication = &self.config.server.replication;
-        LaneSettings {
-            window_bytes: if hello.lane == 0 {
+        StreamSettings {
+            window_bytes: if hello.lane == LIVE_STREAM {
                 replication.replication_window_bytes
             } else {
                 self.config.catch_up_window_bytes
@@ -146,52 +146,56 @@ impl FollowerStreams {
         }
     }
 
-    pub(crate) fn remove(&self, kind: u32, lane: &Arc<Lane>) {
-        let mut lanes = self.lanes.lock();
-        let slot = (lane.follower, kind);
-        if lanes
+    pub(crate) fn remove(&self, kind: u32, stream: &Arc<FollowerStream>) {
+        let mut by_follower = self.by_follower.lock();
+        let slot = (stream.follower, kind);
+        if by_follower
             .get(&slot)
-            .is_some_and(|known| known.number == lane.number)
+            .is_some_and(|known| known.number == stream.number)
         {
-            lanes.remove(&slot);
+            by_follower.remove(&slot);
         }
-        drop(lanes);
-        self.end(kind, lane);
+        drop(by_follower);
+        self.end(kind, stream);
     }
 
-    fn end(&self, kind: u32, lane: &Arc<Lane>) {
-        let ended = lane.close();
-        if kind == 0 {
-            let follower = lane.follower;
-            let number = lane.number;
+    fn end(&self, kind: u32, stream: &Arc<FollowerStream>) {
+        let ended = stream.close();
+        if kind == LIVE_STREAM {
+            let follower = stream.follower;
+            let number = stream.number;
             self.router.post_all(|| Input::StreamClosed {
                 follower,
-                lane: number,
+                stream_number: number,
             });
             return;
         }
         // Partitions would wait forever for credit from a closed catch-up stream. Close the live
         // stream too, so that the follower resubscribes all partitions.
-        let live = self.lanes.lock().get(&(lane.follower, 0)).cloned();
-        if let Some(live) = live.filter(|live| ended && live.incarnation == lane.incarnation) {
+        let live = self
+            .by_follower
+            .lock()
+            .get(&(stream.follower, LIVE_STREAM))
+            .cloned();
+        if let Some(live) = live.filter(|live| ended && live.incarnation == stream.incarnation) {
             live.close();
         }
     }
 
-    pub(crate) fn receive(&self, lane: &Arc<Lane>, message: FollowerMessage) {
+    pub(crate) fn receive(&self, stream: &Arc<FollowerStream>, message: FollowerMessage) {
         if message.credit_bytes > 0 {
-            let follower = lane.follower;
-            for id in lane.return_credit(message.credit_bytes) {
+            let follower = stream.follower;
+            for id in stream.return_credit(message.credit_bytes) {
                 self.router.of(id).post(Input::Credit { id, follower });
             }
         }
         for subscribe in &message.subscribe {
-            self.receive_subscribe(lane, subscribe);
+            self.receive_subscribe(stream, subscribe);
         }
         let acks = message.progress();
         let mut by_group = self.router.lists_by_group(acks.len());
         for ack in &acks {
-            by_group[self.router.group_of(ack.subscription.id)].push(ack_input(lane, ack));
+            by_group[self.router.group_of(ack.subscription.id)].push(ack_input(stream, ack));
         }
         for (group, acks) in by_group.into_iter().enumerate() {
             if !acks.is_empty() {
@@ -200,12 +204,12 @@ impl FollowerStreams {
         }
     }
 
-    fn receive_subscribe(&self, lane: &Arc<Lane>, subscribe: &Subscribe) {
+    fn receive_subscribe(&self, stream: &Arc<FollowerStream>, subscribe: &Subscribe) {
         let id = convert::partition_id(&subscribe.topic_id, subscribe.partition);
         let (Ok(id), Some(leader_epoch)) = (id, LeaderEpoch::new(subscribe.leader_epoch)) else {
             return;
         };
-        let follower = lane.follower;
+        let follower = stream.follower;
         let subscription = subscribe.subscription;
         let input = if subscribe.unsubscribe {
             Input::Unsubscribe {
@@ -221,7 +225,7 @@ impl FollowerStreams {
                 needs_producers: subscribe.needs_producers,
                 report: FollowerReport {
                     broker_id: follower,
-                    incarnation: lane.incarnation,
+                    incarnation: stream.incarnation,
                     leader_epoch,
                     log_end_offset: Offset::saturating(subscribe.log_end_offset),
 
@@ -230,20 +234,20 @@ impl FollowerStreams {
                     no_space: subscribe.no_space,
                     stalled: subscribe.stalled,
                 },
-                lane: Arc::clone(lane),
+                stream: Arc::clone(stream),
             })
         };
         self.router.of(id).post(input);
     }
 }
 
-fn ack_input(lane: &Lane, ack: &Progress) -> AckInput {
+fn ack_input(stream: &FollowerStream, ack: &Progress) -> AckInput {
     AckInput {
         id: ack.subscription.id,
         subscription: ack.subscription.number,
         report: FollowerReport {
-            broker_id: lane.follower,
-            incarnation: lane.incarnation,
+            broker_id: stream.follower,
+            incarnation: stream.incarnation,
             leader_epoch: ack.subscription.leader_epoch,
             log_end_offset: ack.log_end_offset,
             flushed_offset: ack.flushed_offset,
@@ -276,7 +280,7 @@ impl Replicate for ReplicationService {
             .ok_or_else(|| Status::invalid_argument("the first message must be a hello"))?;
         let streams = Arc::clone(&self.streams);
         hello::await_registration(&hello, &streams.image).await;
-        if hello.lane == PING_LANE {
+        if hello.lane == PING_STREAM {
             hello::check(&hello, streams.config.broker_id, &streams.image.load())?;
             let responses = futures::stream::unfold(inbound, |mut pings| async move {
                 pings.message().await.ok()??;
@@ -285,17 +289,17 @@ impl Replicate for ReplicationService {
             let stopped = streams.shutdown.clone().cancelled_owned();
             return Ok(Box::pin(responses.take_until(stopped)));
         }
-        let lane = streams.open(&hello).inspect_err(|status| {
+        let stream = streams.open(&hello).inspect_err(|status| {
             debug!(
                 follower = hello.follower_id,
                 reason = status.message(),
                 "follower connection rejected"
             );
         })?;
-        info!(follower = %lane.follower, lane = hello.lane, incarnation = %lane.incarnation,
+        info!(follower = %stream.follower, stream = hello.lane, incarnation = %stream.incarnation,
             "follower connected");
         let kind = hello.lane;
-        let reader = Arc::clone(&lane);
+        let reader = Arc::clone(&stream);
         let receiving = Arc::clone(&streams);
         let shutdown = self.streams.shutdown.clone();
         self.streams.tasks.spawn(async move {
@@ -310,14 +314,14 @@ impl Replicate for ReplicationService {
             }
             receiving.remove(kind, &reader);
         });
-        let guard = LaneGuard {
-            lane: Arc::clone(&lane),
+        let guard = StreamGuard {
+            stream: Arc::clone(&stream),
             streams,
             kind,
         };
         let timer = Box::pin(tokio::time::sleep(Duration::ZERO));
         let outbound = futures::stream::unfold((guard, timer), |(guard, mut timer)| async move {
-            let message = guard.lane.next(timer.as_mut()).await?;
+            let message = guard.stream.next(timer.as_mut()).await?;
             Some((message, (guard, timer)))
         });
         Ok(Box::pin(outbound))
@@ -342,7 +346,14 @@ mod tests {
                 CancellationToken::new(),
             );
             // The follower opens both streams concurrently, so either may arrive first.
-            let open = |lane| streams.open(&Hello { lane, ..hello() }).unwrap();
+            let open = |kind| {
+                streams
+                    .open(&Hello {
+                        lane: kind,
+                        ..hello()
+                    })
+                    .unwrap()
+            };
             let one = open(first);
             let other = open(1 - first);
             let (live, catch_up) = if first == 0 {
@@ -351,7 +362,7 @@ mod tests {
                 (other, one)
             };
             streams.remove(1, &catch_up);
-            assert!(live.is_closed(), "lane {first} was first");
+            assert!(live.is_closed(), "stream {first} was first");
             // Removing the old catch-up stream again must not close the new live stream.
             let live = open(0);
             streams.remove(1, &catch_up);

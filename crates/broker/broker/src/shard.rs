@@ -54,9 +54,9 @@ pub(crate) use overlap::SYNCS_MAX;
 /// Interval between timer ticks for active partitions.
 const TICK_MS: u64 = 200;
 /// How long a subscription waits for the leader's metadata to catch up with the follower's.
-const PARK_MS: u64 = 1_000;
+const SUBSCRIPTION_WAIT_MS: u64 = 1_000;
 /// Maximum number of subscriptions waiting for metadata. Further ones are rejected.
-const PARKED_MAX: usize = 65_536;
+const WAITING_SUBSCRIPTIONS_MAX: usize = 65_536;
 
 /// The topic name and disk that locate the directory of a log that is not open. The directory may
 /// not exist.
@@ -94,7 +94,7 @@ pub(crate) struct Shard {
     slots: Slots<Box<Partition>, Location, deleting::Closed>,
     touched: Touched,
     journals: journals::Journals,
-    parked: Vec<(SubscribeInput, MonotonicMs)>,
+    waiting_subscriptions: Vec<(SubscribeInput, MonotonicMs)>,
     image: Arc<Image>,
     /// The settings as of `image`.
     settings: Arc<Settings>,
@@ -135,7 +135,7 @@ impl Shard {
             journals: journals::Journals::new(disks.len()),
             directories: directories::Directories::default(),
             disks,
-            parked: Vec::new(),
+            waiting_subscriptions: Vec::new(),
             image: Arc::clone(&settings.image),
             settings,
             unclaimed: UnclaimedBatches::default(),
@@ -318,25 +318,37 @@ impl Shard {
                 id,
                 follower,
                 subscription,
-            } => self.with(id, |p, _| p.on_unsubscribe(follower, subscription)),
-            Input::StreamClosed { follower, lane } => {
-                self.parked.retain(|(input, _)| input.lane.number() != lane);
-                self.offer_to_all(|p, env| p.on_stream_closed(env, now, follower, lane));
-            }
-            Input::Credit { id, follower } => self.with(id, |p, env| p.on_credit(env, follower)),
-            Input::ChunkRead(read) => self.with(read.id, |p, env| p.on_chunk_read(env, read)),
-            Input::StreamUp { leader } => self.offer_to_all(|p, env| {
-                p.on_stream_up(env, now, leader);
-                p.follows(leader)
+            } => self.with(id, |partition, _| {
+                partition.on_unsubscribe(follower, subscription)
             }),
-            Input::StreamDown { leader } => self.offer_to_all(|p, _| {
-                p.on_stream_down(leader);
-                p.follows(leader)
-            }),
-            Input::FramesLost => self.with_all(|p, env| p.on_frames_lost(env, now)),
-            Input::Flushed { id, done, micros } => {
-                self.with(id, |p, env| p.on_flushed(env, now, *done, micros))
+            Input::StreamClosed {
+                follower,
+                stream_number,
+            } => {
+                self.waiting_subscriptions
+                    .retain(|(input, _)| input.stream.number() != stream_number);
+                self.offer_to_all(|partition, env| {
+                    partition.on_stream_closed(env, now, follower, stream_number)
+                });
             }
+            Input::Credit { id, follower } => {
+                self.with(id, |partition, env| partition.on_credit(env, follower))
+            }
+            Input::ChunkRead(read) => {
+                self.with(read.id, |partition, env| partition.on_chunk_read(env, read))
+            }
+            Input::StreamUp { leader } => self.offer_to_all(|partition, env| {
+                partition.on_stream_up(env, now, leader);
+                partition.follows(leader)
+            }),
+            Input::StreamDown { leader } => self.offer_to_all(|partition, _| {
+                partition.on_stream_down(leader);
+                partition.follows(leader)
+            }),
+            Input::FramesLost => self.with_all(|partition, env| partition.on_frames_lost(env, now)),
+            Input::Flushed { id, done, micros } => self.with(id, |partition, env| {
+                partition.on_flushed(env, now, *done, micros)
+            }),
             Input::Journaled {
                 disk,
                 done,
@@ -346,49 +358,53 @@ impl Shard {
                 self.journals.on_synced(disk, overlapped, micros);
                 for (id, done) in done {
                     if self.member == Member::Home || self.slots.hosted(id).is_some() {
-                        self.with(id, |p, env| p.on_committed(env, now, &done, micros));
+                        self.with(id, |partition, env| {
+                            partition.on_committed(env, now, &done, micros)
+                        });
                     } else {
-                        self.handle(now, Input::Committed { id, done, micros });
+                        self.handle(now, Input::PartitionJournaled { id, done, micros });
                     }
                 }
             }
-            Input::Committed { id, done, micros } => {
-                self.with(id, |p, env| p.on_committed(env, now, &done, micros))
-            }
+            Input::PartitionJournaled { id, done, micros } => self.with(id, |partition, env| {
+                partition.on_committed(env, now, &done, micros)
+            }),
             Input::IsrResponse {
                 id,
                 proposal,
                 response,
-            } => self.with(id, |p, env| {
-                p.on_isr_response(env, now, &proposal, &response);
+            } => self.with(id, |partition, env| {
+                partition.on_isr_response(env, now, &proposal, &response);
             }),
             Input::Confirm {
                 id,
                 leader_epoch,
                 reply,
-            } => self.with(id, |p, _| {
-                p.on_confirm(leader_epoch, reply);
+            } => self.with(id, |partition, _| {
+                partition.on_confirm(leader_epoch, reply);
             }),
-            Input::DeleteRecords(input) => self.with(input.id, |p, env| {
-                p.on_delete_records(env, now, input);
+            Input::DeleteRecords(input) => self.with(input.id, |partition, env| {
+                partition.on_delete_records(env, now, input);
             }),
-            Input::Download(id, step, reply) => self.with(id, |p, env| {
-                let _ = reply.send(p.on_download(env, now, step));
+            Input::Download(id, step, reply) => self.with(id, |partition, env| {
+                let _ = reply.send(partition.on_download(env, now, step));
             }),
             Input::LogStartsPersisted(all) => {
                 for done in all {
-                    self.with(done.id, |p, _| p.on_log_start_persisted(&done));
+                    self.with(done.id, |partition, _| {
+                        partition.on_log_start_persisted(&done)
+                    });
                 }
             }
             Input::DescribeProducers { id, reply } => {
-                if let Some(p) = self.slots.hosted(id) {
-                    let _ = reply.send(p.log().producers());
+                if let Some(partition) = self.slots.hosted(id) {
+                    let _ = reply.send(partition.log().producers());
                 }
             }
             Input::DirectoriesChanged { first } => self.on_directories_changed(now, first),
             Input::CleanAdmitted(id) => self.on_clean_admitted(now, id),
             Input::CleanStep(running, step) => self.on_clean_step(now, running, step),
-            Input::SpaceChanged => self.with_all(|p, env| p.on_tick(env, now)),
+            Input::SpaceChanged => self.with_all(|partition, env| partition.on_tick(env, now)),
             Input::DirectoryFailed { disk } => self.on_disk_failed(disk),
             Input::Switch(switch) => self.on_switch(now, *switch),
             Input::Arrived(ids) => self.on_arrived(now, ids),
@@ -411,30 +427,30 @@ impl Shard {
             self.touched.add(input.id, partition);
             partition.on_subscribe(&self.env, now, &input)
         });
-        if outcome.is_some_and(|outcome| outcome != SubscribeOutcome::Park) {
+        if outcome.is_some_and(|outcome| outcome != SubscribeOutcome::AwaitMetadata) {
             return;
         }
-        let until = until.unwrap_or(now.at.plus_ms(PARK_MS));
-        if now.at >= until || self.parked.len() >= PARKED_MAX {
-            self.reject_parked(&input);
+        let until = until.unwrap_or(now.at.plus_ms(SUBSCRIPTION_WAIT_MS));
+        if now.at >= until || self.waiting_subscriptions.len() >= WAITING_SUBSCRIPTIONS_MAX {
+            self.reject_waiting_subscription(&input);
         } else {
-            self.parked.push((input, until));
+            self.waiting_subscriptions.push((input, until));
             self.next_tick = self.next_tick.min(until);
         }
     }
 
-    fn reject_parked(&self, input: &SubscribeInput) {
+    fn reject_waiting_subscription(&self, input: &SubscribeInput) {
         if let Some(partition) = self.slots.hosted(input.id) {
-            partition.reject_parked(&self.env, input);
+            partition.reject_waiting_subscription(&self.env, input);
         } else {
             input
-                .lane
+                .stream
                 .push_unknown(input.id, input.report.leader_epoch, input.subscription);
         }
     }
 
-    fn retry_parked(&mut self, now: Now) {
-        for (input, until) in std::mem::take(&mut self.parked) {
+    fn retry_waiting_subscriptions(&mut self, now: Now) {
+        for (input, until) in std::mem::take(&mut self.waiting_subscriptions) {
             self.on_subscribe(now, input, Some(until));
         }
     }
@@ -467,8 +483,12 @@ impl Shard {
             self.assign(now, &image, &Vec::from_iter(due), true);
         }
         self.publish_registry();
-        if self.parked.iter().any(|(_, until)| now.at >= *until) {
-            self.retry_parked(now);
+        if self
+            .waiting_subscriptions
+            .iter()
+            .any(|(_, until)| now.at >= *until)
+        {
+            self.retry_waiting_subscriptions(now);
         }
     }
 

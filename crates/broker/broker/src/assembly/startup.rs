@@ -127,7 +127,7 @@ impl Parts {
         self.report_stale_directory();
         self.persist_cluster_id().await;
         recovered.counters.report(&self.shared).await;
-        self.declare_settings().await;
+        self.publish_static_configs().await;
         controller_client.set_ready();
         let unfenced = controller_client
             .session()
@@ -141,7 +141,7 @@ impl Parts {
 
     /// Publishes in the metadata this broker's internal topics and the static configs that other
     /// nodes need, before any client is served. Retries until it succeeds.
-    async fn declare_settings(&self) {
+    async fn publish_static_configs(&self) {
         let controller_client = &self.shared.controller_client;
         let config = &self.shared.config;
         let image = self.shared.image.load_full();

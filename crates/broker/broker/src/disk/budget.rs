@@ -27,7 +27,7 @@ pub(crate) struct Budget {
 
 impl Budget {
     /// Records a sync that acknowledgements wait for, which limits background work for a while.
-    pub(crate) fn on_commit(&self, now: u64) {
+    pub(crate) fn on_awaited_sync(&self, now: u64) {
         self.limited_until
             .store(now + ACTIVE_MICROS, Ordering::Relaxed);
     }
@@ -72,7 +72,7 @@ mod tests {
         let budget = Budget::default();
         let pause = |begun, now| budget.charge(begun, now).as_micros();
         assert_eq!(pause(0, 100), 0);
-        budget.on_commit(1_000);
+        budget.on_awaited_sync(1_000);
         assert_eq!([pause(1_000, 1_100), pause(1_000, 1_100)], [300, 700]);
         assert_eq!(pause(2_000, 900_000), 100_000);
         assert_eq!(pause(2_000_000, 2_000_100), 0);

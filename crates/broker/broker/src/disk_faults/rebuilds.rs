@@ -15,7 +15,7 @@ use ottla_types::PartitionId;
 use super::REQUEST_TIMEOUT;
 use crate::{
     disk::Disks,
-    disk_choice::{is_cordoned, take_turn},
+    disk_choice::{is_cordoned, pick_weighted},
     handle::Shared,
 };
 
@@ -25,17 +25,17 @@ const SMALL_FACTOR: u64 = 1_000;
 
 /// The free space of a disk that accepts replicas, in bytes.
 #[derive(Clone, Copy)]
-struct Room {
+struct FreeSpace {
     /// The bytes that will be free above the reserve once all copies in progress have ended.
     free: u64,
     /// The part of `free` that must stay unused to respect `ottla.balancer.disk.percent.max`.
     spare: u64,
 }
 
-impl Room {
-    fn new(space: DiskSpace, reserve_bytes: u64, percent_max: u64) -> Room {
+impl FreeSpace {
+    fn new(space: DiskSpace, reserve_bytes: u64, percent_max: u64) -> FreeSpace {
         let spare = space.total_bytes / 100 * 100_u64.saturating_sub(percent_max);
-        Room {
+        FreeSpace {
             free: space.usable_bytes.saturating_sub(reserve_bytes),
             spare: spare.saturating_sub(reserve_bytes),
         }
@@ -68,17 +68,17 @@ pub(super) async fn admit(
         .await
         .ok()?;
     let percent_max = image.balancer_settings().disk_percent_max;
-    let mut rooms = Vec::from_iter(disks.iter().map(|disk| {
+    let mut spaces = Vec::from_iter(disks.iter().map(|disk| {
         let space = disk.space.measured.lock().unwrap_or(DiskSpace {
             usable_bytes: u64::MAX,
             total_bytes: 0,
         });
         let reserve_bytes = disk.reserves.produce_bytes.saturating_mul(2);
         (disk.accepts_logs() && !is_cordoned(config, image, disk.log_dir.path()))
-            .then(|| Room::new(space, reserve_bytes, percent_max))
+            .then(|| FreeSpace::new(space, reserve_bytes, percent_max))
     }));
     let hosted = shared.registry.all();
-    let mut wishes = shared.disk_choice.wishes.lock();
+    let mut requests = shared.disk_choice.requests.lock();
     let mut waiting = Vec::new();
     let mut chosen = BTreeMap::new();
     for (topic_id, partitions) in status.sizes {
@@ -89,7 +89,8 @@ pub(super) async fn admit(
             };
             let record = image.partition(id);
             let offline = record.filter(|record| record.may_rebuild_on(config.broker_id));
-            let (disk, copied_bytes) = match (hosted.get(&id), offline, wishes.rebuilds.get(&id)) {
+            let (disk, copied_bytes) = match (hosted.get(&id), offline, requests.rebuilds.get(&id))
+            {
                 (Some(handle), ..) => (handle.disk(), handle.view.load().size_bytes()),
                 (None, Some(record), _) => {
                     waiting.push((record.isr().len(), bytes, id));
@@ -98,8 +99,8 @@ pub(super) async fn admit(
                 (None, None, Some(disk)) => (*chosen.entry(id).or_insert(*disk), 0),
                 (None, None, None) => continue,
             };
-            if let Some(room) = &mut rooms[disk] {
-                room.take(bytes.saturating_sub(copied_bytes));
+            if let Some(space) = &mut spaces[disk] {
+                space.take(bytes.saturating_sub(copied_bytes));
             }
         }
     }
@@ -109,12 +110,13 @@ pub(super) async fn admit(
     let mut credits = Vec::new();
     let mut left_out = 0;
     for (_, bytes, id) in waiting {
-        let weight = |room: &Option<Room>| Some(room.filter(|room| room.fits(bytes))?.free.max(1));
-        let weights = Vec::from_iter(rooms.iter().map(weight));
-        let disk = take_turn(&mut credits, &weights);
-        match rooms[disk].as_mut().filter(|_| weights[disk].is_some()) {
-            Some(room) => {
-                room.take(bytes);
+        let weight =
+            |space: &Option<FreeSpace>| Some(space.filter(|space| space.fits(bytes))?.free.max(1));
+        let weights = Vec::from_iter(spaces.iter().map(weight));
+        let disk = pick_weighted(&mut credits, &weights);
+        match spaces[disk].as_mut().filter(|_| weights[disk].is_some()) {
+            Some(space) => {
+                space.take(bytes);
                 chosen.insert(id, disk);
             }
             None => left_out += 1,
@@ -130,7 +132,7 @@ pub(super) async fn admit(
         });
         !partitions.is_empty()
     });
-    wishes.rebuilds = chosen;
+    requests.rebuilds = chosen;
     Some(left_out)
 }
 
@@ -140,15 +142,15 @@ mod tests {
 
     #[test]
     fn a_disk_above_its_limit_takes_only_small_replicas() {
-        let room = |usable_bytes| {
+        let space = |usable_bytes| {
             let space = DiskSpace {
                 usable_bytes,
                 total_bytes: 1_000_000,
             };
-            Room::new(space, 2_000, 80)
+            FreeSpace::new(space, 2_000, 80)
         };
-        assert!(room(450_000).fits(250_000) && !room(450_000).fits(250_001));
-        assert!(room(102_100).fits(100) && !room(102_100).fits(101));
-        assert!(room(2_000).fits(0) && !room(2_000).fits(1));
+        assert!(space(450_000).fits(250_000) && !space(450_000).fits(250_001));
+        assert!(space(102_100).fits(100) && !space(102_100).fits(101));
+        assert!(space(2_000).fits(0) && !space(2_000).fits(1));
     }
 }

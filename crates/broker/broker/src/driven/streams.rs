@@ -6,12 +6,12 @@ use ottla_rpc::replication::{FollowerMessage, LeaderMessage};
 use ottla_types::BrokerId;
 
 use super::{Call, DrivenBroker, Uplink};
-use crate::{lane::Lane, replica_stream::FollowerStreams};
+use crate::{lane::FollowerStream, replica_stream::FollowerStreams};
 
 /// The leader's end of a replica stream. Dropping it closes the stream.
 pub struct Downlink {
     streams: Arc<FollowerStreams>,
-    lane: Arc<Lane>,
+    stream: Arc<FollowerStream>,
     kind: u32,
 }
 
@@ -29,7 +29,7 @@ impl Downlink {
     /// Takes the next message for the follower, if one is due.
     #[must_use]
     pub fn take(&self, now: Instant) -> ToSend {
-        match self.lane.take(now.into()) {
+        match self.stream.take(now.into()) {
             Ok(Some(message)) => ToSend::Message(message),
             Ok(None) => ToSend::Closed,
             Err(Some(due)) => ToSend::Later(due.into_std()),
@@ -38,13 +38,13 @@ impl Downlink {
     }
 
     pub fn receive(&self, message: FollowerMessage) {
-        self.streams.receive(&self.lane, message);
+        self.streams.receive(&self.stream, message);
     }
 }
 
 impl Drop for Downlink {
     fn drop(&mut self) {
-        self.streams.remove(self.kind, &self.lane);
+        self.streams.remove(self.kind, &self.stream);
     }
 }
 
@@ -65,10 +65,10 @@ impl DrivenBroker {
     #[must_use]
     pub fn accept(&self, call: &Call) -> Option<Downlink> {
         let streams = Arc::clone(&self.parts.peers.streams);
-        let lane = streams.open(call.hello()).ok()?;
+        let stream = streams.open(call.hello()).ok()?;
         Some(Downlink {
             streams,
-            lane,
+            stream,
             kind: call.hello().lane,
         })
     }

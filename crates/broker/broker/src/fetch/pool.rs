@@ -127,7 +127,7 @@ impl BrokerHandle {
         let errors = || {
             let ids = request.partitions.iter().map(|partition| partition.id);
             ids.zip(&planned.plans)
-                .map(|(id, plan)| self.sends_back(request, id, plan))
+                .map(|(id, plan)| self.moved_error(request, id, plan))
         };
         let give_up = || {
             let is_stalled = disks.len() > 1 && disk.space.stalled();
@@ -149,7 +149,7 @@ impl BrokerHandle {
 
     /// Returns the error for a consumer whose partition has got another leader, or lost this
     /// follower, while the read waited for the disk.
-    fn sends_back(
+    fn moved_error(
         &self,
         request: &FetchRequest,
         id: PartitionId,

@@ -39,9 +39,9 @@ pub(crate) struct SendQueue {
 }
 
 impl SendQueue {
-    pub(crate) fn new(lane: u32, encoding: Encoding) -> SendQueue {
+    pub(crate) fn new(kind: u32, encoding: Encoding) -> SendQueue {
         SendQueue {
-            is_live: lane == super::LIVE_STREAM,
+            is_live: kind == super::LIVE_STREAM,
             encoding,
             credit: AtomicU64::new(0),
             outbound: Mutex::default(),

@@ -19,7 +19,7 @@ use crate::{
     api::DeleteRecordsError,
     append_condition::AppendCondition,
     completion::Ticket,
-    lane::{CreditGuard, Lane},
+    lane::{CreditGuard, FollowerStream},
     rejected::{BatchSequence, BatchTarget},
     settings::Settings,
 };
@@ -61,7 +61,7 @@ pub(crate) struct SubscribeInput {
     pub(crate) last_epoch: Option<LeaderEpoch>,
     /// See [`ottla_storage::Log::needs_producers`].
     pub(crate) needs_producers: bool,
-    pub(crate) lane: Arc<Lane>,
+    pub(crate) stream: Arc<FollowerStream>,
 }
 
 pub(crate) struct FrameInput {
@@ -205,7 +205,7 @@ pub(crate) enum Input {
     /// A follower's live replica stream closed.
     StreamClosed {
         follower: BrokerId,
-        lane: u64,
+        stream_number: u64,
     },
     /// A follower returned flow-control credit, so this blocked partition may send again.
     Credit {
@@ -235,7 +235,7 @@ pub(crate) enum Input {
         micros: u64,
     },
     /// The result of a journal sync for one partition that has since been handed to another shard.
-    Committed {
+    PartitionJournaled {
         id: PartitionId,
         done: CommitDone,
         micros: u64,
@@ -314,7 +314,7 @@ impl Input {
             | Input::Credit { id, .. }
             | Input::ChunkRead(ChunkRead { id, .. })
             | Input::Flushed { id, .. }
-            | Input::Committed { id, .. }
+            | Input::PartitionJournaled { id, .. }
             | Input::IsrResponse { id, .. }
             | Input::Confirm { id, .. }
             | Input::Download(id, ..)

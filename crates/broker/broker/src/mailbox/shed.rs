@@ -96,7 +96,7 @@ fn is_abandoned(input: &Input) -> bool {
         Input::DeleteRecords(input) => input.reply.is_closed(),
         Input::DescribeProducers { reply, .. } => reply.is_closed(),
         Input::Download(_, _, reply) => reply.is_closed(),
-        Input::Subscribe(input) => input.lane.is_closed(),
+        Input::Subscribe(input) => input.stream.is_closed(),
         _ => false,
     }
 }

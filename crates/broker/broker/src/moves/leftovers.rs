@@ -58,16 +58,16 @@ pub(super) async fn sweep(
             Some(Err(error)) => warn!(%error, "remove the copy of an unfinished move"),
             Some(Ok(None)) | None => {}
         }
-        let mut wishes = shared.disk_choice.wishes.lock();
-        if resumes && !wishes.pinned.contains(&id) {
+        let mut requests = shared.disk_choice.requests.lock();
+        if resumes && !requests.pinned.contains(&id) {
             // The disk does not record who requested the interrupted move, so it resumes as an
             // automatic move, which is throttled by default.
-            let wish = Move {
+            let request = Move {
                 is_automatic: true,
                 ..Move::to(target)
             };
-            wishes.moves.entry(id).or_insert(wish);
-            shared.disk_choice.wishes_changed.notify_one();
+            requests.moves.entry(id).or_insert(request);
+            shared.disk_choice.requests_changed.notify_one();
         }
     }
 }

@@ -343,7 +343,7 @@ impl Partition {
         };
         let start = log.log_start_offset();
         let end = log.log_end_offset();
-        warn!(topic = %handle.topic, partition = %handle.id.partition, %end, reason, "refilling compacted replica from its leader");
+        warn!(topic = %handle.topic, partition = %handle.id.partition, %end, reason, "re-replicating compacted replica from its leader");
         env.metrics.cleaner_rereplications.inc();
         let outcome = log.truncate_fully_and_start_at(start);
         let outcome = outcome.and_then(|()| self.log_start.persist_reset(&self.log, start));
@@ -399,7 +399,7 @@ impl Partition {
         let is_bulk =
             matches!(step, Download::Pulled(_) | Download::Append(_)) && !self.metadata.is_internal;
         let free_bytes_min = self.disk().reserves.produce_bytes;
-        if is_bulk && !self.disk().space.has_room_for_copy(free_bytes_min) {
+        if is_bulk && !self.disk().space.has_space_for_copy(free_bytes_min) {
             return Err(CopyError::DiskFull);
         }
         let writer = self.metadata.replica_writer();

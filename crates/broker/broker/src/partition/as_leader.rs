@@ -295,7 +295,7 @@ impl Partition {
     }
 
     /// Rejects a subscription whose leader epoch did not reach this broker's metadata in time.
-    pub(crate) fn reject_parked(&self, env: &Env, input: &SubscribeInput) {
+    pub(crate) fn reject_waiting_subscription(&self, env: &Env, input: &SubscribeInput) {
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
         self.leading
             .reject(cx, input, rpc::FrameError::UnknownLeaderEpoch);
@@ -339,9 +339,9 @@ impl Partition {
         env: &Env,
         now: Now,
         follower: BrokerId,
-        lane: u64,
+        stream_number: u64,
     ) -> bool {
-        let had_session = self.leading.on_stream_closed(follower, lane);
+        let had_session = self.leading.on_stream_closed(follower, stream_number);
         if had_session {
             self.replica
                 .on_follower_disconnected(now.at, follower, &mut self.effects);

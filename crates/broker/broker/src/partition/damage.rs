@@ -141,7 +141,7 @@ impl DamageState {
         };
         let end = log.log_end_offset();
         let (topic, partition) = local.name();
-        info!(%topic, %partition, %end, "refilling corrupt replica from its leader");
+        info!(%topic, %partition, %end, "re-replicating corrupt replica from its leader");
         Some(outcome)
     }
 

@@ -338,7 +338,7 @@ impl Divergence {
 
 /// If `record` shows a log comparison in which this replica is the former leader, reports this
 /// replica's final log offsets to the controller.
-pub(super) fn answer_log_comparison(cx: Context<'_>, record: &PartitionRecord) {
+pub(super) fn report_log_for_comparison(cx: Context<'_>, record: &PartitionRecord) {
     let former_leader = record.log_comparison().map(|comparison| comparison.leader);
     if former_leader == Some(cx.env.config.broker_id) {
         let marks = cx.replica.marks();

@@ -39,7 +39,7 @@ pub(crate) enum SubscribeOutcome {
     Refused,
     /// The follower has newer metadata than this broker. Retry the subscription after the next
     /// metadata update.
-    Park,
+    AwaitMetadata,
 }
 
 impl Leading {
@@ -69,7 +69,7 @@ impl Leading {
         let report = &input.report;
         let known = cx.replica.leader_epoch();
         if known.is_none_or(|known| report.leader_epoch > known) {
-            return SubscribeOutcome::Park;
+            return SubscribeOutcome::AwaitMetadata;
         }
         let Some(leader) = cx.replica.leader() else {
             self.reject(cx, input, rpc::FrameError::NotLeader);
@@ -103,7 +103,7 @@ impl Leading {
                     leader_log: Some(describe_log(cx, epoch)),
                     ..self.source(cx).frame(input.subscription)
                 };
-                input.lane.push_control(frame);
+                input.stream.push_control(frame);
             }
             Position::OutOfRange => self.restart_follower(cx, input),
         }
@@ -119,14 +119,14 @@ impl Leading {
         // Always send the high watermark and log start offset, because earlier frames may have been
         // lost.
         let frame = self.source(cx).frame(input.subscription);
-        input.lane.push_control(frame);
+        input.stream.push_control(frame);
     }
 
     /// Tells an out-of-range follower to empty its log and restart at the leader's local log start
     /// offset. A follower that has already done so also gets the producer state below that offset.
     /// The state can be large, so it goes on the catch-up stream.
     fn restart_follower(&self, cx: Context<'_>, input: &SubscribeInput) {
-        let mut lane = Arc::clone(&input.lane);
+        let mut stream = Arc::clone(&input.stream);
         let mut frame = rpc::Frame {
             out_of_range: true,
             ..self.source(cx).frame(input.subscription)
@@ -134,14 +134,19 @@ impl Leading {
         if input.needs_producers
             && let Some(log) = cx.log.get()
         {
-            lane = cx.env.peers.streams.catch_up_lane(&lane).unwrap_or(lane);
-            if !lane.has_credit() {
+            stream = cx
+                .env
+                .peers
+                .streams
+                .catch_up_stream(&stream)
+                .unwrap_or(stream);
+            if !stream.has_credit() {
                 return self.reject(cx, input, rpc::FrameError::NoCredit);
             }
             frame.producers = log.producers_below_start().into();
         }
         cx.env.metrics.replica_subscriptions_refused.inc();
-        lane.push_control(frame);
+        stream.push_control(frame);
     }
 
     pub(super) fn reject(&self, cx: Context<'_>, input: &SubscribeInput, error: rpc::FrameError) {
@@ -151,7 +156,7 @@ impl Leading {
             error: error.into(),
             ..self.source(cx).frame(input.subscription)
         };
-        input.lane.push_control(frame);
+        input.stream.push_control(frame);
     }
 
     pub(super) fn on_unsubscribe(&mut self, follower: BrokerId, subscription: u64) {
@@ -161,10 +166,10 @@ impl Leading {
         }
     }
 
-    /// Ends the follower's session if it uses the stream `lane`. Returns whether it did.
-    pub(super) fn on_stream_closed(&mut self, follower: BrokerId, lane: u64) -> bool {
+    /// Ends the follower's session if it uses the stream with this number. Returns whether it did.
+    pub(super) fn on_stream_closed(&mut self, follower: BrokerId, stream_number: u64) -> bool {
         let session = self.sessions.get(&follower);
-        let is_ended = session.is_some_and(|session| session.lane().number() == lane);
+        let is_ended = session.is_some_and(|session| session.stream().number() == stream_number);
         if is_ended {
             self.sessions.remove(&follower);
         }
@@ -270,7 +275,7 @@ impl Leading {
                 cx.env.metrics.corrupt_batches.inc();
             }
         }
-        session.lane().push_control(frame);
+        session.stream().push_control(frame);
         self.sessions.remove(&follower);
     }
 
@@ -301,7 +306,7 @@ impl Leading {
         self.confirmations.advance(cx, |round| {
             for session in self.sessions.values() {
                 let frame = Source { cx, round }.frame(session.subscription());
-                session.lane().push_control(frame);
+                session.stream().push_control(frame);
             }
         });
     }

@@ -39,7 +39,7 @@ impl Partition {
         self.take_role(env, now, image, record);
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
         publish::report_log(cx, image, record);
-        divergence::answer_log_comparison(cx, record);
+        divergence::report_log_for_comparison(cx, record);
     }
 
     /// Stores the partition's new metadata and settings, so that they apply when the replica takes
@@ -175,7 +175,7 @@ impl Partition {
                 let (topic, partition) = self.log.name();
                 log_role!(env.role_log, %topic, %partition, %leader_epoch, %start, "became leader");
                 // Records appended as a follower cannot be committed until they are flushed.
-                self.start_flush_in_mode_ack(env);
+                self.start_flush_if_fsync(env);
             }
             Effect::LeadershipContinues {
                 leader_epoch,
@@ -260,7 +260,7 @@ impl Partition {
         if active(Mutant::TruncateToOwnHighWatermark) {
             self.truncate(env, now, self.replica.high_watermark());
         }
-        self.start_flush_in_mode_ack(env);
+        self.start_flush_if_fsync(env);
         self.follow(env, leader.filter(|leader| *leader != env.config.broker_id));
         self.changes.readable = true;
     }

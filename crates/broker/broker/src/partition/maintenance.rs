@@ -23,7 +23,7 @@ use crate::{
 };
 
 impl Partition {
-    pub(super) fn start_flush_in_mode_ack(&mut self, env: &Env) {
+    pub(super) fn start_flush_if_fsync(&mut self, env: &Env) {
         if self.settings.flush_mode == FlushMode::Fsync || self.metadata.leader_flushes {
             self.flush.start(env, &mut self.log);
         }

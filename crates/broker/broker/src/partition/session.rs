@@ -24,7 +24,7 @@ use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, Offset};
 use super::context::Context;
 use crate::{
     env::Env,
-    lane::Lane,
+    lane::FollowerStream,
     mailbox::{AckInput, ChunkRead, Input, SubscribeInput},
     throttle::Grant,
     window::Window,
@@ -97,7 +97,7 @@ pub(super) struct Session {
     incarnation: BrokerEpoch,
     subscription: u64,
     /// The live replica stream on which the subscription arrived.
-    lane: Arc<Lane>,
+    stream: Arc<FollowerStream>,
     state: State,
     next: Offset,
     /// The frames that the follower has not acknowledged.
@@ -120,13 +120,13 @@ impl Session {
             follower: input.report.broker_id,
             incarnation: input.report.incarnation,
             subscription: input.subscription,
-            lane: Arc::clone(&input.lane),
+            stream: Arc::clone(&input.stream),
             state: State::Waiting,
             next: input.report.log_end_offset,
             outstanding: VecDeque::new(),
             outstanding_bytes: 0,
             window: Window::new(env.config.flush_window_bytes_min)
-                .up_to(input.lane.window_bytes() / 4),
+                .up_to(input.stream.window_bytes() / 4),
             catch_up_end: None,
             progressed_at: now,
             grant: Grant::Unlimited,
@@ -138,8 +138,8 @@ impl Session {
         self.subscription
     }
 
-    pub(super) fn lane(&self) -> &Lane {
-        &self.lane
+    pub(super) fn stream(&self) -> &FollowerStream {
+        &self.stream
     }
 
     /// Returns whether `input` is this session's subscription or an earlier one.
@@ -212,16 +212,16 @@ impl Session {
 
     /// Sends the current high watermark and log start offset.
     pub(super) fn send_marks(&self, source: Source<'_>) {
-        if self.lane.push_marks(source.entry(self.subscription)) {
-            source.cx.env.outgoing.add_lane(&self.lane);
+        if self.stream.push_marks(source.entry(self.subscription)) {
+            source.cx.env.outgoing.add_stream(&self.stream);
         }
     }
 
     fn send_live(&mut self, source: Source<'_>, batches: &[Bytes], next: Offset) {
         let bytes: usize = batches.iter().map(Bytes::len).sum();
         let entry = source.entry(self.subscription);
-        if self.lane.push_batches(entry, batches, bytes) {
-            source.cx.env.outgoing.add_lane(&self.lane);
+        if self.stream.push_batches(entry, batches, bytes) {
+            source.cx.env.outgoing.add_stream(&self.stream);
             self.sent(source.cx.env, next, bytes);
             source.cx.env.metrics.replication_bytes_out.add_len(bytes);
         } else {
@@ -391,16 +391,17 @@ impl Session {
         compacted: Option<rpc::Compacted>,
     ) {
         let cx = source.cx;
-        let live = Arc::clone(&self.lane);
-        let lane: Arc<Lane> = cx.env.peers.streams.catch_up_lane(&live).unwrap_or(live);
+        let live = Arc::clone(&self.stream);
+        let stream: Arc<FollowerStream> =
+            cx.env.peers.streams.catch_up_stream(&live).unwrap_or(live);
         let bytes = chunk.len();
         let frame = rpc::Frame {
             records: vec![chunk],
             compacted,
             ..source.frame(self.subscription)
         };
-        let separate = lane.number() != self.lane.number();
-        if !lane.push_data(frame, bytes, cx.log.id()) {
+        let separate = stream.number() != self.stream.number();
+        if !stream.push_data(frame, bytes, cx.log.id()) {
             // The stream is out of flow-control credit. The chunk is read again when credit
             // returns.
             return;
@@ -455,7 +456,7 @@ impl Session {
     /// Charges a completed catch-up read to the throttle that granted it.
     fn settle_throttle(&self, cx: Context<'_>, bytes: usize) {
         if let Grant::Reserved(reserved) = self.grant {
-            let replica = (cx.log.id(), self.lane.follower);
+            let replica = (cx.log.id(), self.stream.follower);
             let now = cx.env.clock.now();
             cx.env.peers.throttle.settle(replica, now, reserved, bytes);
             cx.env.metrics.throttled_replication_bytes.add_len(bytes);

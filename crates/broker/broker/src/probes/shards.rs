@@ -28,7 +28,7 @@ const BUSY_CHECKS_MAX: u32 = 100;
 struct Wait {
     checks: u32,
     /// The number of the last check that found the shard busy.
-    excused_at: u32,
+    last_busy_check: u32,
     /// The shard's count of handled partitions when the wait last started.
     visits: u64,
 }
@@ -44,7 +44,7 @@ impl Wait {
     fn new(visits: u64) -> Wait {
         Wait {
             checks: 0,
-            excused_at: 0,
+            last_busy_check: 0,
             visits,
         }
     }
@@ -53,10 +53,10 @@ impl Wait {
     fn check(&mut self, visits: u64) -> Verdict {
         self.checks += 1;
         if visits - self.visits >= BUSY_VISITS_MIN && self.checks <= BUSY_CHECKS_MAX {
-            self.excused_at = self.checks;
+            self.last_busy_check = self.checks;
             self.visits = visits;
             Verdict::Busy
-        } else if self.checks - self.excused_at < CHECKS_MAX {
+        } else if self.checks - self.last_busy_check < CHECKS_MAX {
             Verdict::Waiting
         } else {
             Verdict::Blocked

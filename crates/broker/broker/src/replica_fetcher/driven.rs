@@ -5,12 +5,12 @@ use std::sync::{Arc, atomic::Ordering};
 use ottla_rpc::replication::{FollowerMessage, Hello, LeaderMessage};
 use ottla_types::BrokerId;
 
-use super::{Fetchers, Link, LinkSession, SendQueue, Target};
+use super::{ConnectedStream, Fetchers, LeaderConnection, SendQueue, Target};
 
 /// A follower's attempt to open a replica stream, which the leader has not accepted yet.
 pub struct Call {
-    link: Arc<Link>,
-    lane: u32,
+    connection: Arc<LeaderConnection>,
+    kind: u32,
     target: Target,
     hello: Hello,
 }
@@ -25,38 +25,38 @@ impl Call {
 pub struct Uplink {
     fetchers: Arc<Fetchers>,
     target: Target,
-    session: LinkSession,
+    session: ConnectedStream,
 }
 
 impl Fetchers {
     /// Returns the brokers that lead a partition followed by this broker.
     pub(crate) fn wanted(&self) -> Vec<BrokerId> {
-        let links = self.links.lock();
-        let wanted = links
+        let connections = self.connections.lock();
+        let wanted = connections
             .values()
-            .filter(|link| link.wanted.load(Ordering::SeqCst) > 0);
-        let mut wanted: Vec<BrokerId> = wanted.map(|link| link.leader).collect();
+            .filter(|connection| connection.wanted.load(Ordering::SeqCst) > 0);
+        let mut wanted: Vec<BrokerId> = wanted.map(|connection| connection.leader).collect();
         wanted.sort_unstable();
         wanted
     }
 
     /// Starts opening a stream. Returns `None` while the leader or this broker is unregistered.
-    pub(crate) fn call(&self, leader: BrokerId, lane: u32) -> Option<Call> {
+    pub(crate) fn call(&self, leader: BrokerId, kind: u32) -> Option<Call> {
         let target = self.target(leader)?;
         Some(Call {
-            link: self.link(leader),
-            lane,
-            hello: self.hello(leader, lane, &target),
+            connection: self.connection(leader),
+            kind,
+            hello: self.hello(leader, kind, &target),
             target,
         })
     }
 
     /// Opens the follower's end of a stream that the leader has accepted.
     pub(crate) fn up(self: &Arc<Self>, call: Call) -> Uplink {
-        let out = Arc::new(SendQueue::new(call.lane, call.target.encoding));
+        let out = Arc::new(SendQueue::new(call.kind, call.target.encoding));
         Uplink {
             fetchers: Arc::clone(self),
-            session: self.begin(&call.link, call.lane, &out),
+            session: self.begin(&call.connection, call.kind, &out),
             target: call.target,
         }
     }
@@ -68,7 +68,7 @@ impl Uplink {
     }
 
     pub fn receive(&self, message: LeaderMessage) {
-        let leader = self.session.link.leader;
+        let leader = self.session.connection.leader;
         let out = &self.session.out;
         let received = self.fetchers.receive(leader, out, message);
         received.expect("a simulated network corrupts no message");
@@ -77,8 +77,8 @@ impl Uplink {
     /// Returns whether to keep the stream open: a partition still follows that leader, and neither
     /// broker has registered again.
     pub fn is_wanted(&self) -> bool {
-        let link = &self.session.link;
-        link.wanted.load(Ordering::SeqCst) > 0
-            && self.fetchers.target(link.leader).as_ref() == Some(&self.target)
+        let connection = &self.session.connection;
+        connection.wanted.load(Ordering::SeqCst) > 0
+            && self.fetchers.target(connection.leader).as_ref() == Some(&self.target)
     }
 }

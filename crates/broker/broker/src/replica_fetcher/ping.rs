@@ -12,7 +12,7 @@ use ottla_rpc::{
 use ottla_types::BrokerId;
 
 use super::Fetchers;
-use crate::lane::PING_LANE;
+use crate::lane::PING_STREAM;
 
 /// Padding that makes a ping larger than an Ethernet frame, so that pings also fail on a network
 /// link that drops only full-sized packets.
@@ -97,7 +97,7 @@ impl Stream {
         let target = fetchers.target(peer).ok_or("not registered")?;
         let (mut requests, outbound) = mpsc::channel(1);
         requests.try_send(FollowerMessage {
-            hello: Some(fetchers.hello(peer, PING_LANE, &target)),
+            hello: Some(fetchers.hello(peer, PING_STREAM, &target)),
             ..FollowerMessage::default()
         })?;
         let responses = fetchers.open(peer, &target, Box::pin(outbound)).await?;

@@ -35,8 +35,8 @@ pub(super) fn check(
             "the follower's broker epoch does not match the metadata",
         ));
     }
-    if hello.lane > crate::lane::PING_LANE {
-        return Err(reject("no such lane"));
+    if hello.lane > crate::lane::PING_STREAM {
+        return Err(reject("no such kind of stream"));
     }
     Ok((follower, incarnation))
 }

@@ -57,7 +57,7 @@ impl Shard {
             self.assign(now, &image, &ids, changed.all || changed.configs);
         }
         self.publish_registry();
-        self.retry_parked(now);
+        self.retry_waiting_subscriptions(now);
     }
 
     /// Returns whether the replica is a follower, and the registrations of this broker and of its

@@ -68,7 +68,7 @@ impl Shard {
         match self
             .slots
             .hosted_mut(id)
-            .and_then(|p| p.begin_cleaning(&self.env, now))
+            .and_then(|partition| partition.begin_cleaning(&self.env, now))
         {
             Some(pass) => {
                 let meter = RateMeter::starting_at(Duration::from_micros(self.env.clock.micros()));

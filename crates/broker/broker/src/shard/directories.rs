@@ -295,7 +295,7 @@ impl Shard {
         self.assign(now, &Arc::clone(&self.image), &ids, true);
         self.start_jobs(now);
         self.publish_registry();
-        self.retry_parked(now);
+        self.retry_waiting_subscriptions(now);
     }
 
     /// Completes all directory jobs before a clean shutdown. Otherwise the next start would wrongly

@@ -147,12 +147,13 @@ impl Shard {
 
     /// Returns the subscriptions and batches that wait for these partitions to the mailbox.
     fn requeue_waiting(&mut self, ids: &BTreeSet<PartitionId>) {
-        let parked = self
-            .parked
+        let waiting_subscriptions = self
+            .waiting_subscriptions
             .extract_if(.., |(input, _)| ids.contains(&input.id));
-        let parked = Vec::from_iter(parked.map(|(input, _)| Input::Subscribe(input)));
+        let waiting_subscriptions =
+            Vec::from_iter(waiting_subscriptions.map(|(input, _)| Input::Subscribe(input)));
         let held = self.directories.take_held_of(ids);
-        self.env.mailbox.put_back(parked, held);
+        self.env.mailbox.put_back(waiting_subscriptions, held);
     }
 
     pub(super) fn on_arrived(&mut self, now: Now, mut ids: Vec<PartitionId>) {
@@ -188,7 +189,7 @@ impl Shard {
         let (
             Member::Disk(_),
             Input::Flushed { .. }
-            | Input::Committed { .. }
+            | Input::PartitionJournaled { .. }
             | Input::ChunkRead(_)
             | Input::CleanStep(..),
         ) = (self.member, &input)

@@ -10,7 +10,7 @@ use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 
 use super::testing::{Rig, batch, id, offsets, on, topic};
 use crate::{
-    lane::{CreditGuard, Lane},
+    lane::{CreditGuard, FollowerStream},
     mailbox::{FrameInput, Input, SubscribeInput},
 };
 
@@ -138,11 +138,11 @@ fn subscribe(rig: &mut Rig, subscription: u64) -> u64 {
         },
         last_epoch: None,
         needs_producers: false,
-        lane: Arc::new(Lane::new(
+        stream: Arc::new(FollowerStream::new(
             1,
             PEER,
             BrokerEpoch::ZERO,
-            crate::lane::LaneSettings::for_tests(1 << 20),
+            crate::lane::StreamSettings::for_tests(1 << 20),
         )),
     };
     rig.shard.env.mailbox.post(Input::Subscribe(input));

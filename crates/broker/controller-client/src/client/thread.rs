@@ -43,7 +43,7 @@ impl ControllerClient {
             .build()?;
         self.inner.runtime.get_or_init(|| runtime.handle().clone());
         let client = self.clone();
-        let thread = std::thread::Builder::new().name("metadata-link".to_owned());
+        let thread = std::thread::Builder::new().name("metadata-client".to_owned());
         thread.spawn(move || {
             runtime.block_on(async move {
                 tokio::select! {
