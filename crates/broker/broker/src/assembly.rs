@@ -16,7 +16,7 @@ use tokio::{runtime::Handle, sync::Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use ottla_budget::Budget;
-use ottla_storage::LogDirError;
+use ottla_storage::{LogDir, LogDirError, OpenedDir};
 use ottla_tasks::{Task, TaskGroup};
 use ottla_types::PartitionId;
 
@@ -84,6 +84,26 @@ pub(crate) struct Parts {
     pub(crate) tasks: TaskGroup,
 }
 
+/// Combines each opened log directory with its thread pools.
+fn new_disks(
+    config: &BrokerConfig,
+    log_dirs: Vec<(LogDir, OpenedDir)>,
+    pools: Vec<DiskPools>,
+    router: &Arc<Router>,
+) -> Disks {
+    // The operations that can be in flight on a disk, and are tracked to detect a stall: one per
+    // flush thread, and for each shard its overlapping journal syncs plus one probe.
+    let flush_slots =
+        config.server.threads.flush_threads + (crate::shard::SYNCS_MAX + 1) * config.shard_count();
+    let mut disks = Vec::new();
+    for (number, ((log_dir, opened), pools)) in log_dirs.into_iter().zip(pools).enumerate() {
+        let router = Arc::clone(router);
+        let disk = Disk::new(number, log_dir, opened, pools, router, flush_slots, config);
+        disks.push(Arc::new(disk));
+    }
+    disks
+}
+
 impl Parts {
     /// Opens the log directories and connects the broker's components. Blocks on disk I/O.
     pub(crate) fn open(
@@ -96,24 +116,7 @@ impl Parts {
         let tasks = TaskGroup::new(&config.supervisor, CancellationToken::new());
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
         let router = Arc::new(Router::new(config.shard_count(), log_dirs.len(), &mailbox));
-        // Size the tracking of flushes in flight: one slot per flush thread, and for each shard its
-        // overlapping journal syncs plus one probe.
-        let flush_threads = config.server.threads.flush_threads
-            + (crate::shard::SYNCS_MAX + 1) * config.shard_count();
-        let disks = log_dirs.into_iter().zip(platform.disk_pools).enumerate();
-        let disks = disks.map(|(number, ((log_dir, opened), pools))| {
-            let router = Arc::clone(&router);
-            Arc::new(Disk::new(
-                number,
-                log_dir,
-                opened,
-                pools,
-                router,
-                flush_threads,
-                &config,
-            ))
-        });
-        let disks: Arc<Disks> = Arc::new(disks.collect());
+        let disks = Arc::new(new_disks(&config, log_dirs, platform.disk_pools, &router));
         let unfinished_moves = log_dirs::prepare(&disks);
         let gauges = Arc::new(Gauges::new(config.shard_count()));
         let controller_client = new_controller_client(

@@ -131,7 +131,7 @@ impl Disk {
         opened: OpenedDir,
         pools: DiskPools,
         router: Arc<Router>,
-        flush_threads: usize,
+        flush_slots: usize,
         config: &BrokerConfig,
     ) -> Disk {
         let log_dir = Arc::new(log_dir);
@@ -158,7 +158,7 @@ impl Disk {
             io_pool: pools.io,
             probe_pool: pools.probe,
             space: Space::default(),
-            flushes: Arc::new(Flushes::new(flush_threads.max(1))),
+            flushes: Arc::new(Flushes::new(flush_slots.max(1))),
             gauge: Mutex::new(Gauge::new(PROBE_INTERVAL_MS)),
             load: Mutex::default(),
             trash: Arc::default(),

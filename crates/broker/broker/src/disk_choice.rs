@@ -14,6 +14,9 @@ use ottla_types::{Offset, PartitionId, PartitionIndex};
 
 use crate::{config::BrokerConfig, disk::Disk};
 
+/// Maximum number of entries in [`DiskRequests::awaited`].
+const AWAITED_MAX: usize = 10_000;
+
 /// A requested move of a replica to another disk, and its progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Move {
@@ -44,6 +47,31 @@ pub(crate) struct DiskRequests {
     pub(crate) rebuilds: BTreeMap<PartitionId, usize>,
     /// Replicas that an operator has placed, and that balancing leaves alone.
     pub(crate) pinned: BTreeSet<PartitionId>,
+}
+
+impl DiskRequests {
+    /// Remembers an operator's choice of disk for a replica that is not on this broker yet.
+    pub(crate) fn await_replica(&mut self, topic: &str, partition: PartitionIndex, disk: usize) {
+        if self.awaited.len() >= AWAITED_MAX {
+            self.awaited.pop_first();
+        }
+        self.awaited.insert((topic.to_owned(), partition), disk);
+    }
+
+    /// Records an operator's request to move a replica. A running move to the same disk keeps its
+    /// progress.
+    pub(crate) fn request_move(&mut self, id: PartitionId, target: usize) {
+        let running = self
+            .moves
+            .get(&id)
+            .filter(|running| running.target == target);
+        let request = Move {
+            is_automatic: false,
+            ..running.copied().unwrap_or(Move::to(target))
+        };
+        self.moves.insert(id, request);
+        self.pinned.insert(id);
+    }
 }
 
 #[derive(Default)]

@@ -17,7 +17,7 @@ use tracing::{error, info, warn};
 use ottla_metadata::{
     Command, DiskFault, Image, PartitionRecord, ReplicaCondition, ReportedReplicas,
 };
-use ottla_types::PartitionId;
+use ottla_types::{BrokerEpoch, PartitionId};
 
 use crate::{
     disk::{Disk, Disks},
@@ -193,30 +193,42 @@ async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
     }
     let is_done = is_settled && reports.is_empty();
     for (condition, replicas) in reports {
-        let count: usize = replicas.values().map(Vec::len).sum();
-        let command = Command::ReportReplicas {
-            broker_id,
-            broker_epoch: own.epoch,
-            condition,
-            replicas,
-        };
-        let deadline = shared.clock.instant() + REQUEST_TIMEOUT;
-        match controller_client.execute(command, deadline).await {
-            Ok((index, _)) => {
-                info!(
-                    ?condition,
-                    replicas = count,
-                    "reported replicas to the controller"
-                );
-                let applied = controller_client
-                    .metadata()
-                    .until(|image| image.index >= index);
-                let _ = shared.clock.timeout_at(deadline, applied).await;
-            }
-            Err(error) => warn!(%error, ?condition, "report replicas to the controller"),
-        }
+        send_report(shared, own.epoch, condition, replicas).await;
     }
     is_done
+}
+
+/// Reports that `replicas` have `condition`, and waits until the local metadata shows the result.
+/// A failure is only logged, because the next comparison with the metadata repeats the report.
+async fn send_report(
+    shared: &Shared,
+    broker_epoch: BrokerEpoch,
+    condition: ReplicaCondition,
+    replicas: ReportedReplicas,
+) {
+    let controller_client = &shared.controller_client;
+    let count: usize = replicas.values().map(Vec::len).sum();
+    let command = Command::ReportReplicas {
+        broker_id: shared.config.broker_id,
+        broker_epoch,
+        condition,
+        replicas,
+    };
+    let deadline = shared.clock.instant() + REQUEST_TIMEOUT;
+    match controller_client.execute(command, deadline).await {
+        Ok((index, _)) => {
+            info!(
+                ?condition,
+                replicas = count,
+                "reported replicas to the controller"
+            );
+            let applied = controller_client
+                .metadata()
+                .until(|image| image.index >= index);
+            let _ = shared.clock.timeout_at(deadline, applied).await;
+        }
+        Err(error) => warn!(%error, ?condition, "report replicas to the controller"),
+    }
 }
 
 /// Returns what to report about a replica that is not open. Its opening may hang on its disk.

@@ -10,13 +10,9 @@ use ottla_types::{PartitionId, PartitionIndex, StrayKind, validate_topic_name};
 use crate::{
     api::LogDirInfo,
     disk::Disk,
-    disk_choice::{Move, is_cordoned},
+    disk_choice::is_cordoned,
     handle::BrokerHandle,
 };
-
-/// Maximum number of replicas that do not exist on this broker yet and whose requested log
-/// directory is remembered.
-const AWAITED_MAX: usize = 10_000;
 
 /// Why a replica is not being moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -185,26 +181,12 @@ impl BrokerHandle {
         let has_choice = disks.len() > 1;
         let Some(handle) = handle else {
             if has_choice {
-                if requests.awaited.len() >= AWAITED_MAX {
-                    requests.awaited.pop_first();
-                }
-                requests
-                    .awaited
-                    .insert((topic.to_owned(), partition), target.number);
+                requests.await_replica(topic, partition, target.number);
             }
             return Err(record.map_or(MoveError::UnknownPartition, |_| MoveError::NoReplica));
         };
         if has_choice {
-            let known = requests
-                .moves
-                .get(&handle.id)
-                .filter(|request| request.target == target.number);
-            let request = Move {
-                is_automatic: false,
-                ..known.copied().unwrap_or(Move::to(target.number))
-            };
-            requests.moves.insert(handle.id, request);
-            requests.pinned.insert(handle.id);
+            requests.request_move(handle.id, target.number);
             requests.awaited.remove(&(topic.to_owned(), partition));
             shared.disk_choice.requests_changed.notify_one();
         }

@@ -68,6 +68,39 @@ pub(crate) fn recover(
         Err(error) => warn!(%error, "count stray partitions"),
     }
     let started = clock.now();
+    let opened = open_in_parallel(config, log_dir, &found, clock, stop)?;
+    let mut truncated = 0_usize;
+    let mut damaged = 0_usize;
+    for (_, _, result) in &opened {
+        match result {
+            Ok(Some((_, recovery))) => {
+                truncated += usize::from(recovery.truncated_bytes > 0);
+                damaged += usize::from(recovery.damaged_below_durable);
+            }
+            Ok(None) => {}
+            Err(_) => damaged += 1,
+        }
+    }
+    if config.log_dirs.len() > 1 {
+        recovered.held.insert(disk, opened);
+    } else {
+        hand_to_shards(opened, disk, log_dir, router, recovered);
+    }
+    recovered.disks += 1;
+    let ms = clock.now().ms_since(started);
+    info!(logs = found.len(), truncated, damaged, ms, "logs recovered");
+    Ok(())
+}
+
+/// Opens the logs in `found` on `num.recovery.threads.per.data.dir` threads. Fails if `stop`
+/// interrupted the retries of a log, which must not be reported as damaged.
+fn open_in_parallel(
+    config: &BrokerConfig,
+    log_dir: &LogDir,
+    found: &[(String, PartitionId)],
+    clock: &Clock,
+    stop: &CancellationToken,
+) -> Result<Vec<FoundLog>, LogError> {
     let next = AtomicUsize::new(0);
     let opened = Mutex::new(Vec::new());
     // The topics' own configs are applied once metadata arrives.
@@ -84,49 +117,21 @@ pub(crate) fn recover(
             opened.lock().push((Arc::from(topic.as_str()), *id, result));
         }
     };
+    let threads = config.server.storage.num_recovery_threads_per_data_dir;
     std::thread::scope(|scope| {
-        for _ in 1..config
-            .server
-            .storage
-            .num_recovery_threads_per_data_dir
-            .max(1)
-        {
+        for _ in 1..threads {
             scope.spawn(open_remaining);
         }
         open_remaining();
     });
-    // A transient error here means that shutdown interrupted the retries. Fail the recovery instead
-    // of reporting that log as damaged.
-    let settled = opened.into_inner().into_iter().map(|found| match found {
+    let checked = opened.into_inner().into_iter().map(|found| match found {
         (_, _, Err(error)) if error.is_transient() => Err(error),
         found => Ok(found),
     });
-    let opened: Vec<FoundLog> = settled.collect::<Result<_, _>>()?;
-    let logs = opened
-        .iter()
-        .filter_map(|(_, _, result)| result.as_ref().ok()?.as_ref());
-    let truncated = logs
-        .filter(|(_, recovery)| recovery.truncated_bytes > 0)
-        .count();
-    let is_damaged = |(_, _, result): &&FoundLog| {
-        result.as_ref().map_or(true, |opened| {
-            opened
-                .as_ref()
-                .is_some_and(|(_, recovery)| recovery.damaged_below_durable)
-        })
-    };
-    let damaged = opened.iter().filter(is_damaged).count();
-    if config.log_dirs.len() > 1 {
-        recovered.held.insert(disk, opened);
-    } else {
-        hand_to_shards(opened, disk, log_dir, router, recovered);
-    }
-    recovered.disks += 1;
-    let ms = clock.now().ms_since(started);
-    info!(logs = found.len(), truncated, damaged, ms, "logs recovered");
-    Ok(())
+    checked.collect()
 }
 
+/// A log on disk: its topic name, its partition, and the result of opening it.
 pub(crate) type FoundLog = (Arc<str>, PartitionId, Result<OpenedLog, LogError>);
 
 /// Corrects the checkpoints of the opened logs and posts each log to its shard.

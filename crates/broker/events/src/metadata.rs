@@ -126,28 +126,8 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
             None => add(Warning, "is down: the controller fenced it"),
         }
     }
-    let has_same_directories = old.directory_ids.len() == new.directory_ids.len()
-        && old
-            .directory_ids
-            .iter()
-            .all(|id| new.directory_ids.contains(id));
-    if !is_same_epoch && !has_same_directories {
-        let is_subset = |one: &BrokerRecord, other: &BrokerRecord| {
-            one.directory_ids
-                .iter()
-                .all(|id| other.directory_ids.contains(id))
-        };
-        let what = match (is_subset(old, new), is_subset(new, old)) {
-            (true, _) => "registered with an additional log directory",
-            (_, true) => "registered without one of its log directories",
-            _ => "registered with another log directory",
-        };
+    if !is_same_epoch && let Some(what) = directory_change(old, new) {
         add(Warning, what);
-    } else if !is_same_epoch && new.directory_epoch.stale {
-        add(
-            Warning,
-            "registered with an older copy of its log directory",
-        );
     }
     if !old.in_controlled_shutdown && new.in_controlled_shutdown {
         add(Info, "is shutting down");
@@ -182,6 +162,26 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
         changes.extend(demotion_changes(&old.demotions, &new.demotions));
     }
     changes
+}
+
+/// Describes how the log directories differ between two registrations of a broker, if they do.
+fn directory_change(old: &BrokerRecord, new: &BrokerRecord) -> Option<&'static str> {
+    let is_subset = |one: &BrokerRecord, other: &BrokerRecord| {
+        one.directory_ids
+            .iter()
+            .all(|id| other.directory_ids.contains(id))
+    };
+    let keeps_all = is_subset(old, new);
+    if keeps_all && old.directory_ids.len() == new.directory_ids.len() {
+        let is_stale = new.directory_epoch.stale;
+        is_stale.then_some("registered with an older copy of its log directory")
+    } else if keeps_all {
+        Some("registered with an additional log directory")
+    } else if is_subset(new, old) {
+        Some("registered without one of its log directories")
+    } else {
+        Some("registered with another log directory")
+    }
 }
 
 fn demotion_changes(old: &[Demotion], new: &[Demotion]) -> Vec<(Severity, String)> {
@@ -303,10 +303,16 @@ fn partition_event((change, affected): (Change, Affected<'_>)) -> Event {
         message,
         ..Event::default()
     };
-    // List the topics round-robin by owner, so that one owner's topics do not displace those of all
-    // other owners (guarantee `tenant-fairness`).
+    list_topics(&mut event, affected.topics);
+    event
+}
+
+/// Lists as many of the affected topics in `event` as fit, and counts the partitions of the rest.
+/// It takes the topics round-robin by owner, so that one owner's topics do not displace those of
+/// all other owners (guarantee `tenant-fairness`).
+fn list_topics(event: &mut Event, by_owner: BTreeMap<&str, BTreeMap<&str, (i32, i32)>>) {
     let mut topics = Vec::new();
-    for owned in affected.topics.into_values() {
+    for owned in by_owner.into_values() {
         let mut owner_bytes = 0;
         for (name, partitions) in owned {
             owner_bytes += topic_bytes(name);
@@ -324,7 +330,6 @@ fn partition_event((change, affected): (Change, Affected<'_>)) -> Event {
         }
     }
     event.partitions.sort_unstable();
-    event
 }
 
 #[cfg(test)]

@@ -97,7 +97,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_broker_map_behaves_like_a_btree_map(steps in prop::collection::vec((0..3, 0..6, any::<u8>()), 0..30)) {
-            let (mut map, mut model) = (BrokerMap::default(), BTreeMap::new());
+            let mut map = BrokerMap::default();
+            let mut model = BTreeMap::new();
             for (step, broker, value) in steps {
                 let broker = BrokerId(broker);
                 match step {

@@ -14,6 +14,7 @@ use ottla_types::PartitionId;
 
 use super::REQUEST_TIMEOUT;
 use crate::{
+    config::BrokerConfig,
     disk::Disks,
     disk_choice::{is_cordoned, pick_weighted},
     handle::Shared,
@@ -51,6 +52,20 @@ impl FreeSpace {
     }
 }
 
+/// Returns the free space of each disk, or `None` for a disk that accepts no replicas.
+fn free_spaces(config: &BrokerConfig, image: &Image, disks: &Disks) -> Vec<Option<FreeSpace>> {
+    let percent_max = image.balancer_settings().disk_percent_max;
+    Vec::from_iter(disks.iter().map(|disk| {
+        let space = disk.space.measured.lock().unwrap_or(DiskSpace {
+            usable_bytes: u64::MAX,
+            total_bytes: 0,
+        });
+        let reserve_bytes = disk.reserves.produce_bytes.saturating_mul(2);
+        let is_usable = disk.accepts_logs() && !is_cordoned(config, image, disk.log_dir.path());
+        is_usable.then(|| FreeSpace::new(space, reserve_bytes, percent_max))
+    }))
+}
+
 /// Chooses a disk for each of the `lost` replicas that needs one, and removes from `lost` the
 /// replicas that fit nowhere. Returns their number, or `None` if the controller did not respond.
 pub(super) async fn admit(
@@ -67,16 +82,7 @@ pub(super) async fn admit(
         .call_balancer(&request, deadline)
         .await
         .ok()?;
-    let percent_max = image.balancer_settings().disk_percent_max;
-    let mut spaces = Vec::from_iter(disks.iter().map(|disk| {
-        let space = disk.space.measured.lock().unwrap_or(DiskSpace {
-            usable_bytes: u64::MAX,
-            total_bytes: 0,
-        });
-        let reserve_bytes = disk.reserves.produce_bytes.saturating_mul(2);
-        (disk.accepts_logs() && !is_cordoned(config, image, disk.log_dir.path()))
-            .then(|| FreeSpace::new(space, reserve_bytes, percent_max))
-    }));
+    let mut spaces = free_spaces(config, image, disks);
     let hosted = shared.registry.all();
     let mut requests = shared.disk_choice.requests.lock();
     let mut waiting = Vec::new();

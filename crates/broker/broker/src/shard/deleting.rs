@@ -104,7 +104,7 @@ impl Shard {
             topic: Arc::clone(&partition.handle().topic),
             disk: Arc::clone(partition.disk()),
         };
-        let Location { topic, disk } = &location;
+
         self.removed.push(id);
         // If the replica was removed while its log was being opened, do not publish it.
         self.added.pop_if(|handle| handle.id == id);
@@ -127,8 +127,7 @@ impl Shard {
         let is_unwritten = partition.log().is_unwritten();
         let marks = partition.marks();
         let mut log = partition.end(&self.env, &error);
-        let log_dir = &disk.log_dir;
-        if log_dir.failed() {
+        if location.disk.log_dir.failed() {
             return None;
         }
         let final_state = match log.as_mut().zip(marks) {
@@ -141,20 +140,8 @@ impl Shard {
                 keep_ms_max: u64::MAX,
             }),
         };
-        // This log was undeleted once, and this process never saw its topic in the metadata. The
-        // controllers may have been restored to a time before the undelete, so keep the log as a
-        // stray.
-        let mut outlived_deletion = !has_metadata
-            && self.image.deleted_topics.contains(&id.topic_id)
-            && log_dir.was_undeleted(topic, id.partition);
-        if let Some((log, last)) = log.as_ref().zip(self.image.soft_deleted_partition(id)) {
-            // Treat the deletion like a removal in the next leader epoch, which is where an
-            // undelete would continue. A log that has reached that epoch was undeleted, and must be
-            // kept.
-            let disposal = log_dir.disposal_after(topic, id.partition, last.leader_epoch().next());
-            outlived_deletion |= log.latest_epoch() > Some(last.leader_epoch())
-                || disposal.is_ok_and(|disposal| disposal == Disposal::KeepAsStray);
-        }
+        let outlived_deletion =
+            self.has_outlived_deletion(id, &location, log.as_deref(), has_metadata);
         let final_state = final_state.filter(|_| is_soft_deleted);
         let remains = match final_state {
             _ if outlived_deletion => Remains::OutlivedDeletion,
@@ -166,6 +153,31 @@ impl Shard {
             remains,
             closed: Closed { log, final_state },
         })
+    }
+
+    /// Returns whether a closed log was undeleted after the deletion that the metadata shows. That
+    /// happens if the controllers were restored to a time before the undelete, and the log must
+    /// then be kept as a stray. `has_metadata` is set if this process saw the replica assigned.
+    fn has_outlived_deletion(
+        &self,
+        id: PartitionId,
+        location: &Location,
+        log: Option<&Log>,
+        has_metadata: bool,
+    ) -> bool {
+        let topic = &location.topic;
+        let log_dir = &location.disk.log_dir;
+        let mut has_outlived = !has_metadata
+            && self.image.deleted_topics.contains(&id.topic_id)
+            && log_dir.was_undeleted(topic, id.partition);
+        if let Some((log, last)) = log.zip(self.image.soft_deleted_partition(id)) {
+            // Treat the deletion like a removal in the next leader epoch, which is where an
+            // undelete continues. A log that has reached that epoch was undeleted.
+            let disposal = log_dir.disposal_after(topic, id.partition, last.leader_epoch().next());
+            has_outlived |= log.latest_epoch() > Some(last.leader_epoch())
+                || disposal.is_ok_and(|disposal| disposal == Disposal::KeepAsStray);
+        }
+        has_outlived
     }
 
     /// Returns the disk work for a directory that waits for its removal, as the current metadata
