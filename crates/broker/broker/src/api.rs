@@ -3,6 +3,8 @@
 //! The gateway maps these errors to Kafka error codes. Each produce error states whether the write
 //! may still take effect (guarantee `rejected-means-not-written`).
 
+pub(crate) mod append_condition;
+
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
@@ -13,7 +15,7 @@ use ottla_types::{
     BrokerId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, WallClockMs,
 };
 
-use crate::append_condition::AppendCondition;
+use crate::api::append_condition::AppendCondition;
 
 /// The phase of a broker's lifecycle, from startup to shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

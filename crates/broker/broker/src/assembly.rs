@@ -4,6 +4,9 @@
 //! the same shards and polls the same futures. To add a background loop to both, list it in
 //! [`Parts::background_tasks`].
 
+pub(crate) mod controller_host;
+pub(crate) mod recovery;
+mod used_counters;
 mod log_dirs;
 mod shutdown;
 mod startup;
@@ -20,31 +23,7 @@ use ottla_storage::{LogDir, LogDirError, OpenedDir};
 use ottla_tasks::{Task, TaskGroup};
 use ottla_types::PartitionId;
 
-use crate::{
-    api::BrokerState,
-    bypass::Bypass,
-    cleaner::Cleaner,
-    clock::Clock,
-    config::BrokerConfig,
-    controller_host::new_controller_client,
-    disk::{Disk, DiskPools, Disks},
-    disk_faults,
-    env::{Env, Peers},
-    gauges::Gauges,
-    handle::{BrokerHandle, Shared},
-    journal,
-    mailbox::{Mailbox, Router},
-    maintenance, moves, probes,
-    recovery::Recovered,
-    replica_fetcher::Fetchers,
-    replica_stream::FollowerStreams,
-    scrub_status::Scrubbing,
-    scrubber,
-    settings::Settings,
-    shard::{Shard, Siblings},
-    soft_deleted,
-    worker_pool::WorkerPool,
-};
+use crate::{api::BrokerState, handle::{bypass::Bypass, gauges::Gauges, BrokerHandle, Shared}, disk::{cleaner::Cleaner, Disk, DiskPools, Disks, journal}, runtime::{clock::Clock, worker_pool::WorkerPool}, config::{BrokerConfig, settings::Settings}, assembly::{controller_host::new_controller_client, recovery::Recovered}, background::{disk_faults, maintenance, moves, probes, scrubber, soft_deleted}, partition::env::{Env, Peers}, mailbox::{Mailbox, Router}, replication::{replica_fetcher::Fetchers, replica_stream::FollowerStreams}, published::scrub_status::Scrubbing, shard::{Shard, Siblings}};
 
 /// Why a broker could not open its log directories or start its threads.
 #[derive(Debug, thiserror::Error)]
@@ -290,7 +269,7 @@ impl Parts {
             tasks.push(Task::vital_until_done("deleted_topics", soft_deleted));
         }
         let broker = crate::handle::BrokerHandle { shared: shared() };
-        tasks.push(Task::vital("stray_expiry", crate::strays::expire(broker)));
+        tasks.push(Task::vital("stray_expiry", crate::background::strays::expire(broker)));
         tasks.push(Task::vital("scrubber", scrubber::run(shared())));
         let disk_faults = disk_faults::run(shared(), disks());
         tasks.push(Task::vital_until_done("disk_faults", disk_faults));

@@ -1,5 +1,8 @@
 //! The configuration of a broker: the node's config, plus values that are known only at startup.
 
+pub(crate) mod cluster_configs;
+pub(crate) mod settings;
+
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use ottla_config::{CleanerConfig, ServerConfig, Sources};
@@ -99,7 +102,7 @@ impl BrokerConfig {
             endpoints: Vec::new(),
             replication_address: String::new(),
             internal_topics: Vec::new(),
-            declared_configs: crate::cluster_configs::declared_configs(&server),
+            declared_configs: crate::config::cluster_configs::declared_configs(&server),
             journal: JournalConfig::with_size(server.storage.journal_bytes),
             admission_bytes_max,
             admission_entries_max: (admission_bytes_max / ENTRY_BYTES_MIN)

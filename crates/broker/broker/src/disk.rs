@@ -1,5 +1,8 @@
 //! State shared by all partitions of one log directory.
 
+pub(crate) mod cleaner;
+pub(crate) mod choice;
+pub(crate) mod journal;
 mod budget;
 mod flushes;
 mod high_watermarks;
@@ -20,12 +23,7 @@ use ottla_metadata::detector::{DiskLoad, Gauge, Reading};
 use ottla_storage::{DiskSpace, LogDir, LogReader, OpenedDir};
 use ottla_types::{MonotonicMs, StrayKind};
 
-use crate::{
-    config::BrokerConfig,
-    mailbox::Router,
-    metrics::{Counter, MetricsSnapshot},
-    worker_pool::WorkerPool,
-};
+use crate::{config::BrokerConfig, mailbox::Router, published::metrics::{Counter, MetricsSnapshot}, runtime::worker_pool::WorkerPool};
 pub(crate) use {
     budget::Budget, flushes::Flushes, high_watermarks::MovedHighWatermarks,
     large_flushes::LargeFlushes, log_starts::LogStarts, reserves::Reserves, trash::Trash,

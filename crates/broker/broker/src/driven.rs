@@ -23,27 +23,9 @@ use ottla_storage::LogDirError;
 use ottla_tasks::Task;
 use ottla_types::{BrokerEpoch, MonotonicMs};
 
-use crate::{
-    assembly::{Parts, Platform, StartError},
-    clock::Clock,
-    config::BrokerConfig,
-    controller_host::record_registration,
-    disk::{Disk, DiskPools},
-    handle::BrokerHandle,
-    journal::JournalSync,
-    recovery::Recovered,
-    shard::Shard,
-    worker_pool::WorkerPool,
-};
+use crate::{assembly::{Parts, Platform, StartError, controller_host::record_registration, recovery::Recovered}, runtime::{clock::Clock, worker_pool::WorkerPool}, config::BrokerConfig, disk::{Disk, DiskPools, journal::JournalSync}, handle::BrokerHandle, shard::Shard};
 
-pub use crate::{
-    clock::DrivenClock,
-    replica_fetcher::{
-        driven::{Call, Uplink},
-        ping::Ping,
-    },
-    worker_pool::Job,
-};
+pub use crate::{runtime::{clock::DrivenClock, worker_pool::Job}, replication::replica_fetcher::{driven::{Call, Uplink}, ping::Ping}};
 pub use snapshot::ReplicaSnapshot;
 pub use streams::{Downlink, ToSend};
 

@@ -1,5 +1,19 @@
 //! [`BrokerHandle`], the broker's API for the other components in the process.
 
+mod admission;
+pub(crate) mod bypass;
+pub(crate) mod cluster_jobs;
+pub(crate) mod confirm;
+mod degradations;
+mod deletions;
+pub(crate) mod gauges;
+pub(crate) mod log_dirs;
+mod offsets;
+pub(crate) mod produce_future;
+pub(crate) mod remote;
+pub(crate) mod statistics;
+mod whole_log;
+
 use std::{
     sync::{
         Arc, OnceLock, Weak,
@@ -22,28 +36,7 @@ use ottla_records::BatchHeader;
 use ottla_storage::LogReader;
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerEpoch, ProducerId};
 
-use crate::{
-    admission::Admission,
-    api::{
-        Acks, BrokerState, ListOffsetsError, NotServed, ProduceEntry, ReplicaRole, ReplicaStatus,
-    },
-    append_condition::VerificationGuard,
-    bypass::Bypass,
-    cleaner::Cleaner,
-    clock::Clock,
-    config::BrokerConfig,
-    disk::{Disk, Disks},
-    disk_choice::DiskChoice,
-    mailbox::{Input, Router},
-    metrics::{BrokerMetrics, MetricsSnapshot},
-    produce_future::ProduceFuture,
-    rejected::{BatchSequence, BatchTarget},
-    replica_fetcher::Fetchers,
-    scrub_status::{DamagedReplica, ScrubStatus, Scrubbing},
-    settings::{Settings, TopicSettings},
-    view::{PartitionRegistry, View},
-    worker_pool::WorkerPool,
-};
+use crate::{handle::{admission::Admission, bypass::Bypass, produce_future::ProduceFuture}, api::{Acks, BrokerState, ListOffsetsError, NotServed, ProduceEntry, ReplicaRole, ReplicaStatus, append_condition::VerificationGuard}, disk::{cleaner::Cleaner, Disk, Disks, choice::DiskChoice}, runtime::{clock::Clock, worker_pool::WorkerPool}, config::{BrokerConfig, settings::{Settings, TopicSettings}}, mailbox::{Input, Router, rejected::{BatchSequence, BatchTarget}}, published::{metrics::{BrokerMetrics, MetricsSnapshot}, scrub_status::{DamagedReplica, ScrubStatus, Scrubbing}, view::{PartitionRegistry, View}}, replication::replica_fetcher::Fetchers};
 
 pub(crate) struct Shared {
     pub(crate) config: Arc<BrokerConfig>,
@@ -78,8 +71,8 @@ pub(crate) struct Shared {
     pub(crate) start_error: OnceLock<String>,
     pub(crate) producer_ids: tokio::sync::Mutex<ProducerIdBlock>,
     pub(crate) scrubbing: Scrubbing,
-    pub(crate) gauges: Arc<crate::gauges::Gauges>,
-    pub(crate) replica_errors: Arc<crate::replica_errors::ReplicaErrors>,
+    pub(crate) gauges: Arc<crate::handle::gauges::Gauges>,
+    pub(crate) replica_errors: Arc<crate::published::replica_errors::ReplicaErrors>,
 }
 
 impl Shared {

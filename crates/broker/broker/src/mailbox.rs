@@ -9,6 +9,8 @@
 //! * Only the latest acknowledgement of the newest subscription is kept per partition and follower,
 //!   because an old and a new stream may briefly overlap.
 
+pub(crate) mod completion;
+pub(crate) mod rejected;
 mod group;
 mod input;
 mod router;
@@ -28,10 +30,7 @@ use tokio::sync::Notify;
 use ottla_replication::IndexMap;
 use ottla_types::{BrokerId, PartitionId};
 
-use crate::{
-    api::ProduceError,
-    rejected::{BatchSequence, BatchTarget},
-};
+use crate::{api::ProduceError, mailbox::rejected::{BatchSequence, BatchTarget}};
 pub(crate) use group::{Member, ShardGroup};
 pub(crate) use input::*;
 pub(crate) use router::{Router, group_of};
@@ -436,10 +435,7 @@ mod tests {
     use ottla_types::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TopicId};
 
     use super::*;
-    use crate::{
-        api::Acks,
-        completion::{Completion, PendingBatch, Ticket},
-    };
+    use crate::{api::Acks, mailbox::completion::{Completion, PendingBatch, Ticket}};
 
     fn produce(bytes: usize) -> ProduceInput {
         let topic_id = TopicId::new(uuid::Uuid::from_u128(1)).unwrap();
@@ -452,7 +448,7 @@ mod tests {
             header: crate::testing::any_header(),
             condition: Default::default(),
             ticket: Ticket {
-                resend: crate::completion::Resend::Harmless,
+                resend: crate::mailbox::completion::Resend::Harmless,
                 acks: Acks::All,
                 completion: Completion::new([PendingBatch::any()].into_iter()),
                 slot: 0,

@@ -16,6 +16,10 @@
 //! * At most one flush per log is in flight. The next one covers all appends since (group commit).
 //! * Changes are published once per shard round, before responses are sent or fetches are woken.
 
+pub(crate) mod env;
+mod flush_task;
+pub(crate) mod log_limits;
+mod role_log;
 mod as_follower;
 mod as_leader;
 mod cleaning;
@@ -55,10 +59,7 @@ use ottla_replication::{Effect, Replica, Role, Settings};
 use ottla_storage::PartitionMarks;
 use ottla_types::{MonotonicMs, StrayKind, WallClockMs};
 
-use crate::{
-    disk::Disk, env::Env, mailbox::RecoveredLog, metrics::TopicMetrics, settings::TopicSettings,
-    throttle, view::PartitionHandle,
-};
+use crate::{disk::Disk, partition::env::Env, mailbox::RecoveredLog, published::{metrics::TopicMetrics, view::PartitionHandle}, config::settings::TopicSettings, replication::throttle};
 
 use cleaning::Cleaning;
 use context::Context;

@@ -35,16 +35,7 @@ use ottla_replication::slot::{Retry, Slots};
 use ottla_storage::without_waiting;
 use ottla_types::{MonotonicMs, PartitionId};
 
-use crate::{
-    api::{NotServed, ProduceError},
-    disk::{Disk, Disks},
-    env::Env,
-    mailbox::{Batch, FrameInput, Input, Member, NextTimer, QueuedAcks, SubscribeInput},
-    partition::{Now, Partition, SubscribeOutcome},
-    rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
-    settings::Settings,
-    view::{PartitionHandle, PartitionRegistry},
-};
+use crate::{api::{NotServed, ProduceError}, disk::{Disk, Disks}, partition::{env::Env, Now, Partition, SubscribeOutcome}, mailbox::{Batch, FrameInput, Input, Member, NextTimer, QueuedAcks, SubscribeInput, rejected::{BatchSequence, BatchTarget, UnclaimedBatches}}, config::settings::Settings, published::view::{PartitionHandle, PartitionRegistry}};
 
 pub(crate) use end::End;
 use end::reject_all;

@@ -16,12 +16,7 @@ use ottla_storage::{Disposal, LogDir, LogDirError, OpenedDir};
 use ottla_types::PartitionId;
 
 use super::{Parts, StartError};
-use crate::{
-    config::BrokerConfig,
-    disk::Disks,
-    disk_faults::drop_disk,
-    recovery::{FoundLog, Recovered, hand_to_shards},
-};
+use crate::{config::BrokerConfig, disk::Disks, background::disk_faults::drop_disk, assembly::recovery::{FoundLog, Recovered, hand_to_shards}};
 
 /// Opens the log directories and checks their cluster id, or adopts that id if none is configured.
 /// A directory with an I/O error is skipped, unless all directories have one.

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::clock::Clock;
+use crate::runtime::clock::Clock;
 
 /// Background work may use one in this many parts of the disk's time.
 const PARTS: u64 = 4;

@@ -12,7 +12,7 @@ use tracing::warn;
 
 use ottla_storage::LogDir;
 
-use crate::{clock::Clock, view::PartitionHandle, worker_pool::WorkerPool};
+use crate::{runtime::{clock::Clock, worker_pool::WorkerPool}, published::view::PartitionHandle};
 
 /// The pause after a write. It bounds both the rate of syncs and the age of the saved offsets.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -9,12 +9,7 @@ use parking_lot::Mutex;
 use ottla_budget::Tenant;
 use ottla_types::{MonotonicMs, TopicId};
 
-use crate::{
-    clock::Clock,
-    fair_queue::FairQueue,
-    window::Window,
-    worker_pool::{Job, WorkerPool},
-};
+use crate::runtime::{clock::Clock, fair_queue::FairQueue, window::Window, worker_pool::{Job, WorkerPool}};
 
 /// How much of an operation's wait can be attributed to queueing behind large flushes. Any longer
 /// wait counts towards a stall.
@@ -170,7 +165,7 @@ mod tests {
     use ottla_types::WallClockMs;
 
     use super::*;
-    use crate::clock::DrivenClock;
+    use crate::runtime::clock::DrivenClock;
 
     fn clock() -> Clock {
         let clock = Arc::new(DrivenClock::default());

@@ -12,12 +12,7 @@ use super::{
     reading::{Delivery, DiskAccess, ReadLimits, read_all},
     remote,
 };
-use crate::{
-    api::{FetchError, FetchedPartition, FetchedRecords, Isolation},
-    clock::Clock,
-    handle::BrokerHandle,
-    view::{PartitionHandle, View, Waiter},
-};
+use crate::{api::{FetchError, FetchedPartition, FetchedRecords, Isolation}, runtime::clock::Clock, handle::BrokerHandle, published::view::{PartitionHandle, View, Waiter}};
 
 /// How long a read waits for the bucket. The download continues after the timeout, so that the next
 /// read finds it cached.

@@ -11,11 +11,7 @@ use ottla_storage::{LogReader, ReadError, without_waiting};
 use ottla_types::{MonotonicMs, Offset};
 
 use super::{ReadPlan, remote};
-use crate::{
-    api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords, Isolation, Reader},
-    clock::Clock,
-    view::View,
-};
+use crate::{api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords, Isolation, Reader}, runtime::clock::Clock, published::view::View};
 
 /// Maximum number of partitions that a fetch reads on a network thread.
 const INLINE_PARTITIONS_MAX: usize = 16;

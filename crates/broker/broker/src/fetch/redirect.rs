@@ -15,14 +15,7 @@ use std::{
 use ottla_types::BrokerId;
 
 use super::{ReadPlan, plan_range};
-use crate::{
-    api::{
-        ClientRack, FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource,
-        FetchedPartition, NotServed, Reader, ReplicaRole,
-    },
-    handle::BrokerHandle,
-    view::{PartitionHandle, View},
-};
+use crate::{api::{ClientRack, FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition, NotServed, Reader, ReplicaRole}, handle::BrokerHandle, published::view::{PartitionHandle, View}};
 
 /// How long a broker with stale metadata lets idle consumers wait before sending them elsewhere. It
 /// is longer than a controller election takes.
@@ -210,7 +203,7 @@ mod tests {
     use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 
     use super::*;
-    use crate::view::ReadReplicas;
+    use crate::published::view::ReadReplicas;
 
     fn at(index: i32, offset: i64) -> FetchPartition {
         FetchPartition {

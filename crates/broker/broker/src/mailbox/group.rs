@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use ottla_types::PartitionId;
 
 use super::{AckInput, Input, Mailbox, ProduceInput};
-use crate::rejected::{BatchSequence, BatchTarget};
+use crate::mailbox::rejected::{BatchSequence, BatchTarget};
 
 /// One shard of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

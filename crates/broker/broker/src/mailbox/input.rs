@@ -15,14 +15,7 @@ use ottla_storage::{
 };
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
-use crate::{
-    api::DeleteRecordsError,
-    append_condition::AppendCondition,
-    completion::Ticket,
-    lane::{CreditGuard, FollowerStream},
-    rejected::{BatchSequence, BatchTarget},
-    settings::Settings,
-};
+use crate::{api::{DeleteRecordsError, append_condition::AppendCondition}, mailbox::{completion::Ticket, rejected::{BatchSequence, BatchTarget}}, send_queue::{CreditGuard, FollowerStream}, config::settings::Settings};
 
 pub(crate) struct ProduceInput {
     pub(crate) id: PartitionId,

@@ -4,7 +4,7 @@ use ottla_replication::Replica;
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{log::LocalLog, metadata::Metadata};
-use crate::env::Env;
+use crate::partition::env::Env;
 
 /// Read access to the broker's services, and to the replica's log, role and metadata.
 #[derive(Clone, Copy)]

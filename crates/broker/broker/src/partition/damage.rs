@@ -19,7 +19,7 @@ use ottla_storage::LogError;
 use ottla_types::{MonotonicMs, StrayKind};
 
 use super::{context::Context, log::LocalLog, metadata::Metadata, strays};
-use crate::env::Env;
+use crate::partition::env::Env;
 
 /// Interval between repeated reports of the same corruption to the controller.
 const REPORT_MS: u64 = 2_000;

@@ -5,12 +5,7 @@ use ottla_storage::{Commit, FlushDone, Log, LogError};
 use ottla_types::{FlushMode, MonotonicMs};
 
 use super::log::LocalLog;
-use crate::{
-    env::Env,
-    flush_task::{DeferredFlush, FlushTask},
-    settings::TopicSettings,
-    window::Window,
-};
+use crate::{partition::{env::Env, flush_task::{DeferredFlush, FlushTask}}, config::settings::TopicSettings, runtime::window::Window};
 
 /// How long a background flush, which no append waits for, may yield the disk to the syncs that
 /// appends do wait for. The limit exists because retention deletes segments only after a flush.

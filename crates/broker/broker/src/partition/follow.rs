@@ -13,7 +13,7 @@ use ottla_storage::{AppendError, Log};
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::context::Context;
-use crate::env::Env;
+use crate::partition::env::Env;
 
 /// Delay before a follower resubscribes after a full disk or another transient storage error.
 pub(super) const BACK_OFF_MS: u64 = 1_000;

@@ -19,10 +19,7 @@ use super::{
     divergence::describe_log,
     session::{Session, Source},
 };
-use crate::{
-    env::Env,
-    mailbox::{AckInput, ChunkRead, SubscribeInput},
-};
+use crate::{partition::env::Env, mailbox::{AckInput, ChunkRead, SubscribeInput}};
 
 /// A leader's state for its followers. It is emptied when a leader epoch ends.
 #[derive(Default)]

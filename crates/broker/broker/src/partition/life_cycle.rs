@@ -16,12 +16,7 @@ use super::{
     Now, Partition, context::Context, damage, divergence, inherit::UnfitLog, metadata, publish,
     remote::RemoteChange,
 };
-use crate::{
-    api::{DeleteRecordsError, NotServed, ProduceError},
-    env::Env,
-    role_log::log_role,
-    settings::TopicSettings,
-};
+use crate::{api::{DeleteRecordsError, NotServed, ProduceError}, partition::{env::Env, role_log::log_role}, config::settings::TopicSettings};
 
 impl Partition {
     /// Applies a metadata update. `settings` is set if the topic's configuration may have changed.

@@ -18,9 +18,7 @@ use ottla_storage::{ActiveProducer, Damage, DiskError, Log, LogCopy, LogDirError
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex};
 
 use super::Now;
-use crate::{
-    disk::Disk, env::Env, log_limits::LogLimit, settings::TopicSettings, view::PartitionHandle,
-};
+use crate::{disk::Disk, partition::{env::Env, log_limits::LogLimit}, config::settings::TopicSettings, published::view::PartitionHandle};
 
 /// The log of one replica, with its name and its disk.
 pub(crate) struct LocalLog {

@@ -15,12 +15,7 @@ use super::{
     flush::{FlushOutcome, FlushState},
     retention::enforce_limit,
 };
-use crate::{
-    disk::Disk,
-    env::Env,
-    log_limits::LogLimit,
-    mailbox::{LogStartPersisted, RunningPass},
-};
+use crate::{disk::Disk, partition::{env::Env, log_limits::LogLimit}, mailbox::{LogStartPersisted, RunningPass}};
 
 impl Partition {
     pub(super) fn start_flush_if_fsync(&mut self, env: &Env) {

@@ -16,11 +16,7 @@ use super::{
     log::LocalLog,
     undecided::{UndecidedBatches, WaitingProduce},
 };
-use crate::{
-    api::{Acks, ProduceError, Produced},
-    completion::{Resend, Ticket},
-    mailbox::ProduceInput,
-};
+use crate::{api::{Acks, ProduceError, Produced}, mailbox::{completion::{Resend, Ticket}, ProduceInput}};
 
 /// The produced batches that the partition has not responded to yet.
 #[derive(Default)]

@@ -13,16 +13,7 @@ use super::{
     metadata::Metadata,
     transactions::{MarkerId, MarkerVerdict, Transactions},
 };
-use crate::{
-    api::{Acks, NotServed, ProduceError, Produced},
-    append_condition::{AppendCondition, Unmet},
-    completion::Ticket,
-    disk::Writer,
-    env::Env,
-    mailbox::ProduceInput,
-    rejected::{BatchSequence, RejectedBatches},
-    settings::TopicSettings,
-};
+use crate::{api::{Acks, NotServed, ProduceError, Produced, append_condition::{AppendCondition, Unmet}}, mailbox::{completion::Ticket, ProduceInput, rejected::{BatchSequence, RejectedBatches}}, disk::Writer, partition::env::Env, config::settings::TopicSettings};
 
 /// The state for checking producer sequences that is not stored in the log.
 #[derive(Default)]

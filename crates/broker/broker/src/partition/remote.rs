@@ -12,10 +12,7 @@ use ottla_replication::Replica;
 use ottla_storage::{Log, LogError, Retention};
 use ottla_types::{BrokerId, Offset, TimeBounds};
 
-use crate::{
-    settings::TopicSettings,
-    view::{RemoteState, Verification},
-};
+use crate::{config::settings::TopicSettings, published::view::{RemoteState, Verification}};
 
 /// A replica's view of its partition's log in the bucket. It is `None` unless the partition has
 /// records in the bucket or uploads them.

@@ -8,7 +8,7 @@ use ottla_storage::Log;
 use ottla_types::{CLOCK_TOLERANCE_MS, ClusterTime, MonotonicMs, Offset};
 
 use super::log::OpenLog;
-use crate::{env::Env, log_limits::LogLimit};
+use crate::partition::{env::Env, log_limits::LogLimit};
 
 /// The retention timers of one log.
 pub(super) struct Retention {

@@ -22,13 +22,7 @@ use ottla_storage::{ReadError, without_waiting};
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, Offset};
 
 use super::context::Context;
-use crate::{
-    env::Env,
-    lane::FollowerStream,
-    mailbox::{AckInput, ChunkRead, Input, SubscribeInput},
-    throttle::Grant,
-    window::Window,
-};
+use crate::{partition::env::Env, send_queue::FollowerStream, mailbox::{AckInput, ChunkRead, Input, SubscribeInput}, replication::throttle::Grant, runtime::window::Window};
 
 /// Size of one disk read for a follower that is catching up.
 const CHUNK_BYTES: usize = 1 << 20;

@@ -10,7 +10,7 @@ use ottla_storage::LogTail;
 use ottla_types::{Offset, StrayKind};
 
 use super::log::LocalLog;
-use crate::env::Env;
+use crate::partition::env::Env;
 
 /// Turns the log's `.lost` segment files into strays, in the background. Files that remain after a
 /// crash or an error are found again when the log is next opened.

@@ -13,12 +13,7 @@ use super::{
     Now,
     transactions::{MarkerId, Transactions},
 };
-use crate::{
-    api::{Acks, ProduceError},
-    append_condition::AppendCondition,
-    completion::Ticket,
-    mailbox::ProduceInput,
-};
+use crate::{api::{Acks, ProduceError, append_condition::AppendCondition}, mailbox::{completion::Ticket, ProduceInput}};
 
 /// Size at which the batches collected in a round are written with one vectored write.
 const GROUP_BYTES_MAX: usize = 4 << 20;

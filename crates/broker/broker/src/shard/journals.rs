@@ -10,7 +10,7 @@ use ottla_replication::{IndexSet, KEPT_CAPACITY};
 use ottla_types::{MonotonicMs, PartitionId};
 
 use super::{Shard, overlap::Overlap};
-use crate::{journal::JournalSync, partition::Partition};
+use crate::{disk::journal::JournalSync, partition::Partition};
 
 #[derive(Clone, Default)]
 struct Queue {

@@ -9,12 +9,7 @@ use ottla_types::{BrokerId, Offset, PartitionId, with_causes};
 use tracing::warn;
 
 use super::{Location, Shard};
-use crate::{
-    disk::Disk,
-    mailbox::{OpenedLog, RecoveredLog},
-    partition::Now,
-    settings::TopicSettings,
-};
+use crate::{disk::Disk, mailbox::{OpenedLog, RecoveredLog}, partition::Now, config::settings::TopicSettings};
 
 /// Delay before retrying a log that failed to open with a persistent disk error.
 const REOPEN_MS: u64 = 30_000;

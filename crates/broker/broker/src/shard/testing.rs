@@ -14,14 +14,7 @@ use ottla_types::{
 };
 
 use super::{Shard, TICK_MS};
-use crate::{
-    Acks, BrokerConfig, ProduceEntry, ProduceFuture,
-    assembly::{Parts, Platform},
-    clock::{Clock, DrivenClock},
-    disk::DiskPools,
-    mailbox::Input,
-    worker_pool::WorkerPool,
-};
+use crate::{Acks, BrokerConfig, ProduceEntry, ProduceFuture, assembly::{Parts, Platform}, runtime::{clock::{Clock, DrivenClock}, worker_pool::WorkerPool}, disk::DiskPools, mailbox::Input};
 
 pub(super) struct Rig {
     pub(super) shard: Shard,

@@ -9,10 +9,7 @@ use ottla_storage::testing::{FailedReads, Faults};
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 
 use super::testing::{Rig, batch, id, offsets, on, topic};
-use crate::{
-    lane::{CreditGuard, FollowerStream},
-    mailbox::{FrameInput, Input, SubscribeInput},
-};
+use crate::{send_queue::{CreditGuard, FollowerStream}, mailbox::{FrameInput, Input, SubscribeInput}};
 
 const PEER: BrokerId = BrokerId(2);
 const ENOMEM: i32 = 12;
@@ -142,7 +139,7 @@ fn subscribe(rig: &mut Rig, subscription: u64) -> u64 {
             1,
             PEER,
             BrokerEpoch::ZERO,
-            crate::lane::StreamSettings::for_tests(1 << 20),
+            crate::send_queue::StreamSettings::for_tests(1 << 20),
         )),
     };
     rig.shard.env.mailbox.post(Input::Subscribe(input));

@@ -11,10 +11,7 @@ use std::collections::BTreeSet;
 use ottla_types::{MonotonicMs, PartitionId};
 
 use super::Shard;
-use crate::{
-    log_limits::LogLimits,
-    partition::{Activity, Now, Partition},
-};
+use crate::partition::{log_limits::LogLimits, Activity, Now, Partition};
 
 /// Every this many ticks there is a *full* tick, which also visits idle partitions.
 const IDLE_TICKS: u64 = 5;

@@ -8,15 +8,7 @@ use parking_lot::Mutex;
 use ottla_budget::Tenant;
 use ottla_types::PartitionId;
 
-use crate::{
-    clock::Clock,
-    disk::Disk,
-    partition::Now,
-    shard::{
-        deleting::Removal,
-        opening::{Opened, Opening, create_together},
-    },
-};
+use crate::{runtime::clock::Clock, disk::Disk, partition::Now, shard::{deleting::Removal, opening::{Opened, Opening, create_together}}};
 
 /// Maximum number of directories in one step. They are handled concurrently, because each needs
 /// several fsyncs.

@@ -1,0 +1,222 @@
+//! Runs a broker in production: shards on threads, background tasks on tokio, replication over
+//! gRPC.
+
+use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
+
+use futures::{FutureExt as _, StreamExt as _, stream::BoxStream};
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tracing::{error, info};
+use uuid::Uuid;
+
+use ottla_rpc::{
+    Connection,
+    stream::{HTTP2_FRAME_BYTES_MAX, ReplicateService},
+};
+use ottla_tasks::Task;
+
+use crate::{api::BrokerState, assembly::{Parts, Platform, StartError, recovery::Recovered}, runtime::{clock::Clock, worker_pool::WorkerPool}, config::BrokerConfig, disk::DiskPools, handle::BrokerHandle, mailbox::Input, replication::{replica_fetcher::HTTP2_WINDOW_BYTES, replica_stream::{FOLLOWER_MESSAGE_BYTES_MAX, FollowerStreams, ReplicationService}}};
+
+const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// A running broker, which owns the shard threads and the background tasks. Requests go through its
+/// [`BrokerHandle`].
+pub struct Broker {
+    parts: Arc<Parts>,
+    shards: Vec<JoinHandle<()>>,
+    /// Stops the controller client, which is the last step of a graceful shutdown.
+    stop_controller_client: CancellationToken,
+}
+
+impl Broker {
+    /// Starts a broker. It registers immediately and recovers its logs in the background, so bind
+    /// the Kafka listeners first. Call [`Broker::serve_peers`] next.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Later failures are logged and show in [`BrokerHandle::state`].
+    pub async fn start(config: BrokerConfig) -> Result<Broker, StartError> {
+        let threads = &config.server.threads;
+        let new_read_pool =
+            || WorkerPool::start_with_spare("read", threads.io_threads).map(Arc::new);
+        let io_pool = new_read_pool()?;
+        // One thread for each journal sync that can be in flight, plus one for the journal's
+        // maintenance.
+        let journal_threads =
+            (crate::shard::SYNCS_MAX * config.shard_count()).min(threads.flush_threads) + 1;
+        let directory_threads = threads.flush_threads.div_ceil(2);
+        let pools = |_| {
+            Ok(DiskPools {
+                flush: Arc::new(WorkerPool::start("flush", threads.flush_threads)?),
+                journal: Arc::new(WorkerPool::start("journal", journal_threads)?),
+                deferred: Arc::new(WorkerPool::start("deferred", 1)?),
+                directory: Arc::new(WorkerPool::start("directory", directory_threads)?),
+                io: Arc::new(WorkerPool::start("io", threads.io_threads)?),
+                // A disk that hangs must not take the threads of the others (guarantee
+                // `disk-failure-isolation`).
+                read: match config.log_dirs.len() {
+                    1 => Arc::clone(&io_pool),
+                    _ => new_read_pool()?,
+                },
+                probe: Arc::new(WorkerPool::start("probe", 1)?),
+            })
+        };
+        let platform = Platform {
+            clock: Clock::system(),
+            disk_pools: config
+                .log_dirs
+                .iter()
+                .map(pools)
+                .collect::<io::Result<_>>()?,
+            io_pool,
+            cache_pool: Arc::new(WorkerPool::start_with_spare("cache", threads.io_threads)?),
+            cleaner_pool: Arc::new(WorkerPool::start_in_background("cleaner", 1)?),
+            runtime: Some(tokio::runtime::Handle::current()),
+        };
+        let opening = spawn_blocking(|| Parts::open(config, platform));
+        let parts = opening.await.map_err(io::Error::from)??;
+
+        let first_subscription = parts.shared.clock.wall().0.unsigned_abs() << 20;
+        let mut shards = Vec::new();
+        for shard in parts.shards(first_subscription) {
+            shards.extend(shard.spawn(&parts.tasks)?);
+        }
+        let stop_controller_client = CancellationToken::new();
+        parts.register(Uuid::new_v4());
+        parts
+            .shared
+            .controller_client
+            .start(stop_controller_client.clone())?;
+
+        let tasks = parts.background_tasks(recover_with_retries(Arc::clone(&parts)).boxed());
+        for task in tasks {
+            parts.tasks.spawn(task);
+        }
+        Ok(Broker {
+            parts,
+            shards,
+            stop_controller_client,
+        })
+    }
+
+    /// Serves replication and the given gRPC `services` on the connections of other brokers.
+    // Not generic, so that this crate compiles the replica streams and not the caller (ADR 38).
+    pub fn serve_peers(&self, connections: BoxStream<'static, Connection>, services: Routes) {
+        let streams = Arc::clone(&self.parts.peers.streams);
+        let serving = serve_replication(streams, services, connections);
+        let listener = Task::vital("replication_listener", serving);
+        self.parts.tasks.spawn(listener);
+    }
+
+    pub fn handle(&self) -> BrokerHandle {
+        self.parts.handle()
+    }
+
+    /// Moves this broker's leaderships to other brokers while it keeps serving.
+    ///
+    /// Returns immediately if no other broker can take over, after a few seconds if there is no
+    /// active controller, and at the latest after `ottla.shutdown.timeout.ms`.
+    pub async fn controlled_shutdown(&self) {
+        self.parts.hand_over().await;
+        self.parts.leave().await;
+    }
+
+    /// Fails pending requests, flushes and closes the logs, and writes the clean-shutdown marker.
+    pub async fn stop(mut self) {
+        let marks = self.parts.close_shards().await;
+        self.join().await;
+        match spawn_blocking(move || self.parts.close_log_dirs(&marks)).await {
+            Ok(Ok(())) => info!("stopped"),
+            Ok(Err(error)) => error!(%error, "write clean shutdown marker"),
+            Err(error) => error!(%error, "close log directory"),
+        }
+        self.stop_controller_client.cancel();
+    }
+
+    /// Stops like a killed process, without flushing or handing over anything. For tests.
+    pub async fn kill(mut self) {
+        self.parts.advance_state(BrokerState::ShuttingDown);
+        self.stop_controller_client.cancel();
+        self.parts.shared.router.post_all(|| Input::Kill);
+        self.join().await;
+    }
+
+    /// Cancels the background tasks and waits for them, the shards and the thread pools to finish.
+    async fn join(&mut self) {
+        let parts = Arc::clone(&self.parts);
+        let shards = std::mem::take(&mut self.shards);
+        parts.tasks.stop().await;
+        let joining = spawn_blocking(move || {
+            for shard in shards {
+                let _ = shard.join();
+            }
+            parts.shared.cache_pool.close();
+            for disk in parts.disks.iter() {
+                disk.journal_pool.close();
+                disk.deferred_pool.close();
+                disk.flush_pool.close();
+                disk.directory_pool.close();
+                disk.read_pool.close();
+                disk.io_pool.close();
+                disk.probe_pool.close();
+            }
+            parts.shared.io_pool.close();
+            parts.shared.cleaner.pool.close();
+        });
+        let _ = joining.await;
+    }
+}
+
+/// Recovers the logs on a blocking thread, retrying if the directory cannot be listed (guarantee
+/// `acked-records-survive`). Returns `None` if the broker is stopping or its log directory has
+/// failed.
+async fn recover_with_retries(parts: Arc<Parts>) -> Option<Recovered> {
+    let mut recovered = Recovered::default();
+    loop {
+        let attempt = Arc::clone(&parts);
+        let attempt = move || {
+            let result = attempt.recover(attempt.tasks.token(), &mut recovered);
+            (result, recovered)
+        };
+        recovered = match spawn_blocking(attempt).await {
+            // Logs that were skipped because of the shutdown must not be reported as damaged.
+            Ok(_) if parts.tasks.token().is_cancelled() => return None,
+            Ok((Ok(()), recovered)) => return Some(recovered),
+            Ok((Err(error), so_far)) => {
+                error!(%error, "recover logs");
+                so_far
+            }
+            Err(error) => {
+                error!(%error, "log recovery panicked");
+                return None;
+            }
+        };
+        if parts.disks[recovered.disks].log_dir.failed() {
+            return None;
+        }
+        tokio::time::sleep(RECOVERY_RETRY_DELAY).await;
+    }
+}
+
+async fn serve_replication(
+    streams: Arc<FollowerStreams>,
+    services: Routes,
+    followers: BoxStream<'static, Connection>,
+) {
+    let service = ReplicateService::new(ReplicationService { streams }, FOLLOWER_MESSAGE_BYTES_MAX);
+    // The listener closes before the broker stops; open replica streams must outlive it.
+    let incoming = followers
+        .map(io::Result::Ok)
+        .chain(futures::stream::pending());
+    let server = tonic::transport::Server::builder()
+        .initial_stream_window_size(HTTP2_WINDOW_BYTES)
+        .initial_connection_window_size(HTTP2_WINDOW_BYTES)
+        .max_frame_size(HTTP2_FRAME_BYTES_MAX)
+        .http2_keepalive_interval(Some(Duration::from_secs(2)))
+        .http2_keepalive_timeout(Some(Duration::from_secs(2)))
+        .add_routes(services)
+        .add_service(service);
+    if let Err(error) = server.serve_with_incoming(incoming).await {
+        error!(%error, "replication listener");
+    }
+}
