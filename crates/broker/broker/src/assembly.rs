@@ -5,11 +5,11 @@
 //! [`Parts::background_tasks`].
 
 pub(crate) mod controller_host;
-pub(crate) mod recovery;
-mod used_counters;
 mod log_dirs;
+pub(crate) mod recovery;
 mod shutdown;
 mod startup;
+mod used_counters;
 
 use std::sync::{Arc, atomic::AtomicU8};
 
@@ -23,7 +23,20 @@ use ottla_storage::{LogDir, LogDirError, OpenedDir};
 use ottla_tasks::{Task, TaskGroup};
 use ottla_types::PartitionId;
 
-use crate::{api::BrokerState, handle::{bypass::Bypass, gauges::Gauges, BrokerHandle, Shared}, disk::{cleaner::Cleaner, Disk, DiskPools, Disks, journal}, runtime::{clock::Clock, worker_pool::WorkerPool}, config::{BrokerConfig, settings::Settings}, assembly::{controller_host::new_controller_client, recovery::Recovered}, background::{disk_faults, maintenance, moves, probes, scrubber, soft_deleted}, partition::env::{Env, Peers}, mailbox::{Mailbox, Router}, replication::{replica_fetcher::Fetchers, replica_stream::FollowerStreams}, published::scrub_status::Scrubbing, shard::{Shard, Siblings}};
+use crate::{
+    api::BrokerState,
+    assembly::{controller_host::new_controller_client, recovery::Recovered},
+    background::{disk_faults, maintenance, moves, probes, scrubber, soft_deleted},
+    config::{BrokerConfig, settings::Settings},
+    disk::{Disk, DiskPools, Disks, cleaner::Cleaner, journal},
+    handle::{BrokerHandle, Shared, bypass::Bypass, gauges::Gauges},
+    mailbox::{Mailbox, Router},
+    partition::env::{Env, Peers},
+    published::scrub_status::Scrubbing,
+    replication::{replica_fetcher::Fetchers, replica_stream::FollowerStreams},
+    runtime::{clock::Clock, worker_pool::WorkerPool},
+    shard::{Shard, Siblings},
+};
 
 /// Why a broker could not open its log directories or start its threads.
 #[derive(Debug, thiserror::Error)]
@@ -269,7 +282,10 @@ impl Parts {
             tasks.push(Task::vital_until_done("deleted_topics", soft_deleted));
         }
         let broker = crate::handle::BrokerHandle { shared: shared() };
-        tasks.push(Task::vital("stray_expiry", crate::background::strays::expire(broker)));
+        tasks.push(Task::vital(
+            "stray_expiry",
+            crate::background::strays::expire(broker),
+        ));
         tasks.push(Task::vital("scrubber", scrubber::run(shared())));
         let disk_faults = disk_faults::run(shared(), disks());
         tasks.push(Task::vital_until_done("disk_faults", disk_faults));

@@ -1,11 +1,15 @@
-//! State shared by all partitions of one log directory.
+//! The state that all partitions of one log directory share: its thread pools, its free space and
+//! the scheduling of its I/O.
+//!
+//! Two submodules span all disks. `choice.rs` places new replicas, and `cleaner.rs` limits the
+//! compaction passes that run at once.
 
-pub(crate) mod cleaner;
-pub(crate) mod choice;
-pub(crate) mod journal;
 mod budget;
+pub(crate) mod choice;
+pub(crate) mod cleaner;
 mod flushes;
 mod high_watermarks;
+pub(crate) mod journal;
 mod large_flushes;
 mod log_starts;
 mod reserves;
@@ -23,7 +27,12 @@ use ottla_metadata::detector::{DiskLoad, Gauge, Reading};
 use ottla_storage::{DiskSpace, LogDir, LogReader, OpenedDir};
 use ottla_types::{MonotonicMs, StrayKind};
 
-use crate::{config::BrokerConfig, mailbox::Router, published::metrics::{Counter, MetricsSnapshot}, runtime::worker_pool::WorkerPool};
+use crate::{
+    config::BrokerConfig,
+    mailbox::Router,
+    published::metrics::{Counter, MetricsSnapshot},
+    runtime::worker_pool::WorkerPool,
+};
 pub(crate) use {
     budget::Budget, flushes::Flushes, high_watermarks::MovedHighWatermarks,
     large_flushes::LargeFlushes, log_starts::LogStarts, reserves::Reserves, trash::Trash,
@@ -39,7 +48,8 @@ pub(crate) type Disks = Vec<Arc<Disk>>;
 ///
 /// The directory stays locked while a `Disk` exists.
 pub(crate) struct Disk {
-    /// The directory's position among those that were opened.
+    /// The index of this log directory in [`Disks`], which lists only directories that could be
+    /// opened.
     pub(crate) number: usize,
     pub(crate) log_dir: Arc<LogDir>,
     pub(crate) opened: OpenedDir,
@@ -89,7 +99,8 @@ pub(crate) struct Disk {
     pub(crate) purging: tokio::sync::Mutex<()>,
     /// Notified when the log directory fails (guarantee `disk-failure-isolation`).
     pub(crate) failed: Notify,
-    /// Set once the directory has failed and the broker goes on without it.
+    /// Set once the log directory has failed and was removed from the broker's future
+    /// registrations.
     pub(crate) is_dropped: AtomicBool,
 }
 

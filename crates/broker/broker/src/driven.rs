@@ -23,9 +23,24 @@ use ottla_storage::LogDirError;
 use ottla_tasks::Task;
 use ottla_types::{BrokerEpoch, MonotonicMs};
 
-use crate::{assembly::{Parts, Platform, StartError, controller_host::record_registration, recovery::Recovered}, runtime::{clock::Clock, worker_pool::WorkerPool}, config::BrokerConfig, disk::{Disk, DiskPools, journal::JournalSync}, handle::BrokerHandle, shard::Shard};
+use crate::{
+    assembly::{
+        Parts, Platform, StartError, controller_host::record_registration, recovery::Recovered,
+    },
+    config::BrokerConfig,
+    disk::{Disk, DiskPools, journal::JournalSync},
+    handle::BrokerHandle,
+    runtime::{clock::Clock, worker_pool::WorkerPool},
+    shard::Shard,
+};
 
-pub use crate::{runtime::{clock::DrivenClock, worker_pool::Job}, replication::replica_fetcher::{driven::{Call, Uplink}, ping::Ping}};
+pub use crate::{
+    replication::replica_fetcher::{
+        driven::{Call, Uplink},
+        ping::Ping,
+    },
+    runtime::{clock::DrivenClock, worker_pool::Job},
+};
 pub use snapshot::ReplicaSnapshot;
 pub use streams::{Downlink, ToSend};
 

@@ -28,7 +28,14 @@ use ottla_mutants::{Mutant, active};
 use ottla_replication::lineage::{self, Position};
 use ottla_types::Offset;
 
-use crate::{api::{FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition, FetchedRecords, Isolation, NotServed, Reader, ReplicaRole}, handle::{bypass::Bypass, confirm::CONFIRMATION_WAIT, BrokerHandle}, published::view::{PartitionHandle, View, Waiter}};
+use crate::{
+    api::{
+        FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition,
+        FetchedRecords, Isolation, NotServed, Reader, ReplicaRole,
+    },
+    handle::{BrokerHandle, bypass::Bypass, confirm::CONFIRMATION_WAIT},
+    published::view::{PartitionHandle, View, Waiter},
+};
 
 use reading::{Delivery, DiskAccess, Read, ReadLimits};
 use remote::Downloads;

@@ -1,4 +1,7 @@
 //! [`BrokerHandle`], the broker's API for the other components in the process.
+//!
+//! Its methods run on the caller's task. They read the published state, or post a message to a
+//! shard and wait for the result. Most submodules add the methods for one subject.
 
 mod admission;
 pub(crate) mod bypass;
@@ -36,8 +39,31 @@ use ottla_records::BatchHeader;
 use ottla_storage::LogReader;
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerEpoch, ProducerId};
 
-use crate::{handle::{admission::Admission, bypass::Bypass, produce_future::ProduceFuture}, api::{Acks, BrokerState, ListOffsetsError, NotServed, ProduceEntry, ReplicaRole, ReplicaStatus, append_condition::VerificationGuard}, disk::{cleaner::Cleaner, Disk, Disks, choice::DiskChoice}, runtime::{clock::Clock, worker_pool::WorkerPool}, config::{BrokerConfig, settings::{Settings, TopicSettings}}, mailbox::{Input, Router, rejected::{BatchSequence, BatchTarget}}, published::{metrics::{BrokerMetrics, MetricsSnapshot}, scrub_status::{DamagedReplica, ScrubStatus, Scrubbing}, view::{PartitionRegistry, View}}, replication::replica_fetcher::Fetchers};
+use crate::{
+    api::{
+        Acks, BrokerState, ListOffsetsError, NotServed, ProduceEntry, ReplicaRole, ReplicaStatus,
+        append_condition::VerificationGuard,
+    },
+    config::{
+        BrokerConfig,
+        settings::{Settings, TopicSettings},
+    },
+    disk::{Disk, Disks, choice::DiskChoice, cleaner::Cleaner},
+    handle::{admission::Admission, bypass::Bypass, produce_future::ProduceFuture},
+    mailbox::{
+        Input, Router,
+        rejected::{BatchSequence, BatchTarget},
+    },
+    published::{
+        metrics::{BrokerMetrics, MetricsSnapshot},
+        scrub_status::{DamagedReplica, ScrubStatus, Scrubbing},
+        view::{PartitionRegistry, View},
+    },
+    replication::replica_fetcher::Fetchers,
+    runtime::{clock::Clock, worker_pool::WorkerPool},
+};
 
+/// The state that all [`BrokerHandle`]s and background tasks of one broker share.
 pub(crate) struct Shared {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) clock: Clock,

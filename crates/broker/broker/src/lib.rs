@@ -1,25 +1,44 @@
 //! The broker's data path: partitions, the shard threads that own them, and replica streams.
 //!
+//! A *shard* is an event loop that exclusively owns a set of partitions. In each *round* it handles
+//! all messages in its mailbox, and then publishes an immutable *view* of each changed partition.
+//!
+//! # Where to start
 //! A produce request enters at [`BrokerHandle::produce`] and goes through a mailbox to the owning
 //! shard (`shard.rs`). The shard appends it (`partition/as_leader.rs`), pushes it to the followers
 //! (`partition/lead.rs`), flushes it, and responds when the high watermark has passed it. A fetch
 //! (`fetch.rs`) reads published views and segment files without involving the shard.
 //!
+//! # Modules
+//! Each module imports only modules that are listed below it.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `production`, [`driven`] | running a broker: on threads and tokio, or in the simulator |
+//! | `assembly` | building the components, log recovery, startup and shutdown |
+//! | `background` | health probes, disk faults, moves between disks, scrubbing and cleanup |
+//! | `shard` | the event loop, and the creation and removal of its partitions |
+//! | `partition` | one replica: appends, replication, flushes, retention and compaction |
+//! | `fetch` | consumers' reads, from the page cache, the disks or the bucket |
+//! | `handle` | [`BrokerHandle`], through which the rest of the process calls the broker |
+//! | `replication` | the gRPC streams between leaders and followers, and their throttles |
+//! | `disk` | a log directory's free space, journal syncs and I/O scheduling |
+//! | `mailbox` | the shards' input queues, and the results of produce requests |
+//! | `send_queue` | the output queues and flow control of the replica streams |
+//! | `published` | partition views, metrics and other state that any thread can read |
+//! | `config` | the broker's configuration, and each topic's effective settings |
+//! | `api` | request, response and error types |
+//! | `runtime` | the clock, thread pools and congestion windows |
+//!
 //! # Invariants
 //! * One thread owns a partition's state. Other threads see only immutable views.
 //! * This crate does not use Kafka's wire types. Its errors state whether a write may still take
 //!   effect.
-//! * Sibling modules have no import cycle. `cargo xtask modules` prints the layers of the top-level
-//!   ones.
+//! * Sibling modules have no import cycle. `cargo xtask modules` prints the top-level imports.
 
 mod api;
-mod runtime;
-mod published;
-mod replication;
-mod background;
-mod send_queue;
-mod production;
 mod assembly;
+mod background;
 mod config;
 mod disk;
 pub mod driven;
@@ -27,31 +46,36 @@ mod fetch;
 mod handle;
 mod mailbox;
 mod partition;
+mod production;
+mod published;
+mod replication;
+mod runtime;
+mod send_queue;
 mod shard;
 #[cfg(test)]
 mod testing;
 
+pub use api::append_condition::{AppendCondition, VerificationGuard};
 pub use api::{
     Acks, BrokerState, ClientRack, CopyError, DeleteRecordsError, DescribeProducersError, Download,
     FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition,
     FetchedRecords, FoundOffset, Isolation, LeaderHint, ListOffsetsError, LogDirInfo, NotServed,
     OffsetQuery, ProduceEntry, ProduceError, Produced, Pulled, Reader, ReplicaRole, ReplicaStatus,
 };
-pub use api::append_condition::{AppendCondition, VerificationGuard};
 pub use assembly::StartError;
-pub use runtime::clock::{Clock, Elapsed};
+pub use background::strays::StrayError;
 pub use config::cluster_configs::ClusterConfigs;
-pub use handle::cluster_jobs::cluster_job_broker;
+pub use config::settings::TopicSettings;
 pub use config::{BrokerConfig, LogDirConfig, TuneLog, default_threads};
-pub use handle::confirm::{CONFIRMATION_WAIT, Leadership};
 pub use fetch::ranges::{LeaderLog, LogWatch, RangeRead};
 pub use handle::BrokerHandle;
-pub use production::Broker;
+pub use handle::cluster_jobs::cluster_job_broker;
+pub use handle::confirm::{CONFIRMATION_WAIT, Leadership};
 pub use handle::log_dirs::{FutureReplica, MoveError};
-pub use published::metrics::{
-    BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot, TopicCounters,
-    TopicMetrics,
-};
+pub use handle::produce_future::ProduceFuture;
+pub use handle::remote::{ChangeRemoteError, LedLog};
+pub use handle::statistics::ReplicaGauges;
+pub use mailbox::rejected::BatchTarget;
 pub use ottla_controller_client::{
     Connectors, ControllerError, MetadataCache, QuorumDescription, QuorumReplica, SilentLeader,
     Staleness, UnregisteredClient, check_cluster,
@@ -59,11 +83,11 @@ pub use ottla_controller_client::{
 pub use ottla_storage::{
     AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray, without_waiting,
 };
-pub use handle::produce_future::ProduceFuture;
-pub use mailbox::rejected::BatchTarget;
-pub use handle::remote::{ChangeRemoteError, LedLog};
+pub use production::Broker;
+pub use published::metrics::{
+    BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot, TopicCounters,
+    TopicMetrics,
+};
 pub use published::scrub_status::{DamagedReplica, ScrubStatus};
-pub use config::settings::TopicSettings;
-pub use handle::statistics::ReplicaGauges;
-pub use background::strays::StrayError;
 pub use published::view::{RemoteState, Verification};
+pub use runtime::clock::{Clock, Elapsed};

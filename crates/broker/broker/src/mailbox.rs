@@ -10,9 +10,9 @@
 //!   because an old and a new stream may briefly overlap.
 
 pub(crate) mod completion;
-pub(crate) mod rejected;
 mod group;
 mod input;
+pub(crate) mod rejected;
 mod router;
 mod shed;
 
@@ -30,7 +30,10 @@ use tokio::sync::Notify;
 use ottla_replication::IndexMap;
 use ottla_types::{BrokerId, PartitionId};
 
-use crate::{api::ProduceError, mailbox::rejected::{BatchSequence, BatchTarget}};
+use crate::{
+    api::ProduceError,
+    mailbox::rejected::{BatchSequence, BatchTarget},
+};
 pub(crate) use group::{Member, ShardGroup};
 pub(crate) use input::*;
 pub(crate) use router::{Router, group_of};
@@ -435,7 +438,10 @@ mod tests {
     use ottla_types::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TopicId};
 
     use super::*;
-    use crate::{api::Acks, mailbox::completion::{Completion, PendingBatch, Ticket}};
+    use crate::{
+        api::Acks,
+        mailbox::completion::{Completion, PendingBatch, Ticket},
+    };
 
     fn produce(bytes: usize) -> ProduceInput {
         let topic_id = TopicId::new(uuid::Uuid::from_u128(1)).unwrap();

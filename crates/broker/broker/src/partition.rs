@@ -16,10 +16,6 @@
 //! * At most one flush per log is in flight. The next one covers all appends since (group commit).
 //! * Changes are published once per shard round, before responses are sent or fetches are woken.
 
-pub(crate) mod env;
-mod flush_task;
-pub(crate) mod log_limits;
-mod role_log;
 mod as_follower;
 mod as_leader;
 mod cleaning;
@@ -28,13 +24,16 @@ mod context;
 mod copy;
 mod damage;
 mod divergence;
+pub(crate) mod env;
 mod flush;
+mod flush_task;
 mod follow;
 mod idle;
 mod inherit;
 mod lead;
 mod life_cycle;
 mod log;
+pub(crate) mod log_limits;
 mod log_start;
 mod maintenance;
 mod metadata;
@@ -44,6 +43,7 @@ mod publish;
 mod read_replica;
 mod remote;
 mod retention;
+mod role_log;
 mod session;
 mod strays;
 mod transactions;
@@ -59,7 +59,14 @@ use ottla_replication::{Effect, Replica, Role, Settings};
 use ottla_storage::PartitionMarks;
 use ottla_types::{MonotonicMs, StrayKind, WallClockMs};
 
-use crate::{disk::Disk, partition::env::Env, mailbox::RecoveredLog, published::{metrics::TopicMetrics, view::PartitionHandle}, config::settings::TopicSettings, replication::throttle};
+use crate::{
+    config::settings::TopicSettings,
+    disk::Disk,
+    mailbox::RecoveredLog,
+    partition::env::Env,
+    published::{metrics::TopicMetrics, view::PartitionHandle},
+    replication::throttle,
+};
 
 use cleaning::Cleaning;
 use context::Context;

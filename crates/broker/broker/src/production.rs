@@ -16,7 +16,19 @@ use ottla_rpc::{
 };
 use ottla_tasks::Task;
 
-use crate::{api::BrokerState, assembly::{Parts, Platform, StartError, recovery::Recovered}, runtime::{clock::Clock, worker_pool::WorkerPool}, config::BrokerConfig, disk::DiskPools, handle::BrokerHandle, mailbox::Input, replication::{replica_fetcher::HTTP2_WINDOW_BYTES, replica_stream::{FOLLOWER_MESSAGE_BYTES_MAX, FollowerStreams, ReplicationService}}};
+use crate::{
+    api::BrokerState,
+    assembly::{Parts, Platform, StartError, recovery::Recovered},
+    config::BrokerConfig,
+    disk::DiskPools,
+    handle::BrokerHandle,
+    mailbox::Input,
+    replication::{
+        replica_fetcher::HTTP2_WINDOW_BYTES,
+        replica_stream::{FOLLOWER_MESSAGE_BYTES_MAX, FollowerStreams, ReplicationService},
+    },
+    runtime::{clock::Clock, worker_pool::WorkerPool},
+};
 
 const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(5);
 

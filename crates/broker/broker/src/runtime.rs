@@ -1,7 +1,7 @@
 //! Time, threads and I/O pacing, on which the rest of the crate builds.
 //!
-//! The simulator replaces the clock and runs the pools' jobs itself, so no other module may take
-//! timers or blocking threads from tokio directly if it also runs there.
+//! The simulator replaces the clock and runs the pools' jobs itself. Code that also runs in the
+//! simulator must therefore take its timers and blocking threads from here, not from tokio.
 
 pub(crate) mod clock;
 pub(crate) mod fair_queue;

@@ -49,7 +49,7 @@ const CONTROL_FRAMES_MAX: usize = 1 << 20;
 struct PendingMessage {
     frames: Vec<Frame>,
     entries: Vec<Entry>,
-    /// The batches of `entries`.
+    /// The record batches that `entries` describe, in the same order.
     records: Vec<Bytes>,
     /// The bytes of records and producer state in this message.
     bytes: usize,
@@ -194,8 +194,8 @@ impl FollowerStream {
         true
     }
 
-    /// Like [`FollowerStream::push_data`], for newly appended batches with a total size of `bytes`. They may
-    /// be held back to share a message with other partitions, so the caller must call
+    /// Like [`FollowerStream::push_data`], for newly appended batches with a total size of `bytes`.
+    /// They may be held back to share a message with other partitions, so the caller must call
     /// [`FollowerStream::wake`].
     pub(crate) fn push_batches(&self, entry: Entry, batches: &[Bytes], bytes: usize) -> bool {
         let mut state = self.state.lock();
@@ -244,7 +244,8 @@ impl FollowerStream {
     }
 
     /// Queues a high watermark and log start offset update, replacing the partition's unsent one.
-    /// Returns whether the caller must call [`FollowerStream::wake`], because the sender has no timer.
+    /// Returns whether the caller must call [`FollowerStream::wake`], because the sender has no
+    /// timer.
     #[must_use]
     pub(crate) fn push_marks(&self, entry: Entry) -> bool {
         let mut state = self.state.lock();

@@ -35,7 +35,17 @@ use ottla_replication::slot::{Retry, Slots};
 use ottla_storage::without_waiting;
 use ottla_types::{MonotonicMs, PartitionId};
 
-use crate::{api::{NotServed, ProduceError}, disk::{Disk, Disks}, partition::{env::Env, Now, Partition, SubscribeOutcome}, mailbox::{Batch, FrameInput, Input, Member, NextTimer, QueuedAcks, SubscribeInput, rejected::{BatchSequence, BatchTarget, UnclaimedBatches}}, config::settings::Settings, published::view::{PartitionHandle, PartitionRegistry}};
+use crate::{
+    api::{NotServed, ProduceError},
+    config::settings::Settings,
+    disk::{Disk, Disks},
+    mailbox::{
+        Batch, FrameInput, Input, Member, NextTimer, QueuedAcks, SubscribeInput,
+        rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
+    },
+    partition::{Now, Partition, SubscribeOutcome, env::Env},
+    published::view::{PartitionHandle, PartitionRegistry},
+};
 
 pub(crate) use end::End;
 use end::reject_all;

@@ -144,7 +144,7 @@ impl ControllerClient {
 }
 
 impl ControllerClient {
-    /// Ends the current registration, if any, and requests this one.
+    /// Ends the current registration, if any, and starts registering with `registration`.
     pub fn register(&self, registration: Registration) {
         self.inner.registration.replace(registration);
         self.inner.heartbeat_due.notify_one();

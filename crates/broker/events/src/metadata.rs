@@ -17,7 +17,7 @@ const TOPICS_BYTES_MAX: usize = 6 << 10;
 
 /// One entry of the metadata log, with what the controller that sent it knows.
 pub struct Update<'a> {
-    /// The image without this entry.
+    /// The metadata image from before this entry was applied.
     pub before: &'a Image,
     pub index: u64,
     pub records: &'a [Record],

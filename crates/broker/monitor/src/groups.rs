@@ -66,7 +66,8 @@ pub(crate) async fn read_committed(
                 unknown_partitions: usize::from(!is_parsed),
                 ..GroupLag::default()
             };
-            // A group that only stores offsets may read single partitions of a topic.
+            // A group without a protocol only stores offsets, and may read just some partitions of
+            // a topic. So its partitions without a commit do not count as lag.
             let reads_whole_topics = !listing.protocol_type.is_empty();
             let owner = coordinator.owner(&listing.group_id).clone();
             groups.push((listing.group_id, owner, group, reads_whole_topics));

@@ -76,7 +76,7 @@ pub enum Placement {
     Assigned(Expectations),
     /// The topic was deleted, and may be undeleted.
     SoftDeleted,
-    /// The topic was deleted for good.
+    /// The topic was deleted permanently, and cannot be undeleted.
     Deleted,
     /// A reassignment removed the replica in this leader epoch.
     Reassigned(LeaderEpoch),

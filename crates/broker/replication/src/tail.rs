@@ -23,8 +23,8 @@ pub struct LeaderLog {
     pub next_epoch: Option<LeaderEpoch>,
 }
 
-/// An outage of a partition, in which no in-sync replica was running. The follower has not been in
-/// the ISR since.
+/// An outage of a partition: a leader change in which the new leader did not take over from within
+/// a running ISR. The follower has not been in the ISR since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
     /// The first leader epoch after the outage.
@@ -61,8 +61,8 @@ pub struct Elections {
 
 impl Elections {
     /// Returns the kind of stray for records that a follower truncates after `outage`. They count
-    /// as a possible loss unless the leader was elected cleanly and at least two replicas' logs
-    /// from before the outage lack them.
+    /// as a possible loss if the leader was elected for having the longest log, or if fewer than
+    /// two logs from before the outage confirm that the records are absent.
     #[must_use]
     pub fn stray_kind(self, outage: Outage) -> StrayKind {
         if outage.witnesses < 2 || self.is_longest_log {
@@ -73,15 +73,15 @@ impl Elections {
     }
 }
 
-/// A follower's log, and the offset `from` which it diverges from the leader's log.
+/// A follower's log, with the offset `from` at which it diverges from the leader's log.
 #[derive(Clone, Debug)]
 pub struct Tail<'a> {
     pub epochs: &'a [EpochStart],
     /// From the log start offset to the log end offset.
     pub log: Range<Offset>,
     pub high_watermark: Offset,
-    /// The high watermark that was saved a moment before the outage, if the log saves it that
-    /// often.
+    /// The high watermark as saved shortly before the outage. `None` if this log saves it only at
+    /// periodic checkpoints.
     pub saved_high_watermark: Option<Offset>,
     pub from: Offset,
 }

@@ -10,7 +10,13 @@ use ottla_metadata::{Changed, Image, detector::Probes};
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_types::{BrokerEpoch, BrokerId, Level, MonotonicMs, PartitionId, WallClockMs};
 
-use crate::{runtime::clock::Clock, config::{BrokerConfig, settings::Settings}, disk::Disks, handle::gauges::Gauges, mailbox::{Input, Router}};
+use crate::{
+    config::{BrokerConfig, settings::Settings},
+    disk::Disks,
+    handle::gauges::Gauges,
+    mailbox::{Input, Router},
+    runtime::clock::Clock,
+};
 
 /// Creates the broker's controller client without starting it.
 pub(crate) fn new_controller_client(

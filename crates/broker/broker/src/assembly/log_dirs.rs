@@ -16,7 +16,12 @@ use ottla_storage::{Disposal, LogDir, LogDirError, OpenedDir};
 use ottla_types::PartitionId;
 
 use super::{Parts, StartError};
-use crate::{config::BrokerConfig, disk::Disks, background::disk_faults::drop_disk, assembly::recovery::{FoundLog, Recovered, hand_to_shards}};
+use crate::{
+    assembly::recovery::{FoundLog, Recovered, hand_to_shards},
+    background::disk_faults::drop_disk,
+    config::BrokerConfig,
+    disk::Disks,
+};
 
 /// Opens the log directories and checks their cluster id, or adopts that id if none is configured.
 /// A directory with an I/O error is skipped, unless all directories have one.

@@ -20,7 +20,12 @@ use tracing::{error, info, warn};
 use ottla_storage::{Log, LogDir, LogDirError, LogError, PartitionMarks, Recovery};
 use ottla_types::PartitionId;
 
-use crate::{runtime::clock::Clock, config::{BrokerConfig, settings::TopicSettings}, mailbox::{Input, OpenedLog, RecoveredLog, Router}, assembly::used_counters::UsedCounters};
+use crate::{
+    assembly::used_counters::UsedCounters,
+    config::{BrokerConfig, settings::TopicSettings},
+    mailbox::{Input, OpenedLog, RecoveredLog, Router},
+    runtime::clock::Clock,
+};
 
 /// Delay before retrying after running out of disk space or file descriptors.
 const RETRY_DELAY: Duration = Duration::from_millis(500);

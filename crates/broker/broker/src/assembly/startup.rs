@@ -16,7 +16,11 @@ use ottla_storage::{LogDir, LogDirError};
 use ottla_types::PartitionId;
 
 use super::Parts;
-use crate::{api::BrokerState, handle::Shared, assembly::recovery::{self, Recovered}};
+use crate::{
+    api::BrokerState,
+    assembly::recovery::{self, Recovered},
+    handle::Shared,
+};
 
 impl Parts {
     /// Requests a registration that reports whether the previous shutdown may have lost data

@@ -231,7 +231,8 @@ async fn send_report(
     }
 }
 
-/// Returns what to report about a replica that is not open. Its opening may hang on its disk.
+/// Returns the condition to report for a replica whose log is not open, for example because opening
+/// it hangs on a stalled disk.
 fn unopened_condition(
     shared: &Shared,
     disks: &Disks,

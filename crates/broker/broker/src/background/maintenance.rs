@@ -11,7 +11,13 @@ use tracing::{info, warn};
 use ottla_storage::{DiskError, PartitionMarks};
 use ottla_types::MonotonicMs;
 
-use crate::{background::{clock_monitor::ClockMonitor, disk_faults::on_disk_changed}, disk::{Disk, Reserves, with_slack}, handle::Shared, mailbox::Input, published::view::PartitionRegistry};
+use crate::{
+    background::{clock_monitor::ClockMonitor, disk_faults::on_disk_changed},
+    disk::{Disk, Reserves, with_slack},
+    handle::Shared,
+    mailbox::Input,
+    published::view::PartitionRegistry,
+};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before retrying writes on a disk that returned ENOSPC although it reports free space.
@@ -31,8 +37,8 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let mut limits = SpaceLimits::default();
     let mut clock_monitor = None;
     while !disk.log_dir.failed() {
-        // Only one task must check the wall clock, so the lowest-numbered disk that has not failed
-        // does it.
+        // The wall clock needs only one check per broker, so only the task of the lowest-numbered
+        // working disk does it.
         if !shared.any_disk(|other| other.number < disk.number && !other.log_dir.failed()) {
             clock_monitor
                 .get_or_insert_with(ClockMonitor::default)

@@ -22,7 +22,17 @@ use ottla_storage::{LogCopy, LogDirError, LogReader};
 use ottla_types::{MonotonicMs, PartitionId};
 
 use self::{leftovers::Leftover, progress::Progress};
-use crate::{disk::{Disk, Disks, choice::{Move, is_cordoned}}, background::moves::balance::{DiskUse, next_move}, handle::Shared, mailbox::{Input, Switch}, replication::throttle, published::view::PartitionHandle};
+use crate::{
+    background::moves::balance::{DiskUse, next_move},
+    disk::{
+        Disk, Disks,
+        choice::{Move, is_cordoned},
+    },
+    handle::Shared,
+    mailbox::{Input, Switch},
+    published::view::PartitionHandle,
+    replication::throttle,
+};
 
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const AUTOMATIC_BYTES_PER_SECOND: usize = 32 << 20;

@@ -19,7 +19,10 @@ use ottla_access::RateMeter;
 use ottla_storage::{LogReader, LogScrub};
 use ottla_types::{MonotonicMs, WallClockMs};
 
-use crate::{handle::Shared, published::{scrub_status::DamagedReplica, view::PartitionHandle}};
+use crate::{
+    handle::Shared,
+    published::{scrub_status::DamagedReplica, view::PartitionHandle},
+};
 
 /// Bytes that the scrubber verifies in one I/O pool job before it pauses.
 const JOB_BYTES: usize = 1 << 20;
@@ -91,7 +94,8 @@ async fn pass(shared: &Shared, requested: bool) {
         status.unread_logs = 0;
         status.found.clear();
     }
-    // A pass takes days, so it must not keep the state of deleted partitions alive.
+    // Hold only weak references: a scrub pass can take days, and must not keep deleted partitions
+    // in memory.
     let logs: Vec<_> = logs.into_iter().map(|log| Arc::downgrade(&log)).collect();
     for log in logs.iter().filter_map(Weak::upgrade) {
         if let Err(error) = scrub_log(shared, &log, &mut pace).await {
@@ -193,7 +197,8 @@ fn verify_chunk(scrub: &mut LogScrub, buffer_bytes: usize) -> io::Result<usize> 
 struct Pace {
     bytes_per_second: u64,
     bytes_per_second_max: u64,
-    /// When the pass should finish. Logs grow during a pass, so it runs at full speed afterwards.
+    /// When the pass should finish. A pass that is late, because its logs have grown, continues at
+    /// the maximum rate.
     target: MonotonicMs,
     meter: RateMeter,
 }

@@ -34,7 +34,8 @@ const BLOCKED_MS: u64 = 2_000;
 /// logs.
 const CLOSE_POLL: Duration = Duration::from_millis(20);
 
-/// The total size and the shortest retention of one topic's soft-deleted logs on a disk.
+/// The total size of one topic's soft-deleted logs on a disk, and how long `max.compaction.lag.ms`
+/// allows keeping them.
 struct LocalLogs {
     size_bytes: u64,
     keep_ms_max: u64,
@@ -127,7 +128,7 @@ fn local_logs(log_dir: &LogDir) -> BTreeMap<TopicId, LocalLogs> {
     topics
 }
 
-/// The state of a disk after its trash has been emptied, if it needed that.
+/// Whether a disk is short of space even after its deleted segments were freed.
 #[derive(Clone, Copy, Default)]
 struct Measurement {
     /// Produce requests are rejected for lack of space, or are about to be.

@@ -17,7 +17,7 @@ use ottla_records::{Codec, Compression, ProduceRules, TimestampType};
 use ottla_storage::{CompactionConfig, LogConfig};
 use ottla_types::{FlushMode, WallClockMs};
 
-use crate::config::{cluster_configs::ClusterConfigs, BrokerConfig};
+use crate::config::{BrokerConfig, cluster_configs::ClusterConfigs};
 
 type Configs = BTreeMap<String, String>;
 type Lazy = Arc<OnceLock<Arc<TopicSettings>>>;
@@ -29,7 +29,8 @@ pub struct TopicSettings {
     /// The settings that the storage layer needs.
     pub log: LogConfig,
     pub(crate) flush_mode: FlushMode,
-    /// Whether retention is off, because the cluster was restored and no operator has released it.
+    /// Whether retention is suspended, because the cluster was restored and no operator has
+    /// re-enabled retention yet.
     pub(crate) is_retention_held: bool,
     /// Whether this broker may write to a bucket.
     pub(crate) has_bucket: bool,
@@ -425,7 +426,7 @@ mod tests {
                 assert_eq!(cached(&next), resolved, "{path:?}");
                 assert!(
                     changed.configs || resolved == cached(&before),
-                    "the shards are not told: {path:?}"
+                    "the shards are not notified: {path:?}"
                 );
                 if let Some(topics) = next.changed_topics(&before) {
                     for ((name, new), old) in ["a", "b"].iter().zip(&resolved).zip(cached(&before))

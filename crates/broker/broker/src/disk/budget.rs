@@ -11,11 +11,12 @@ use std::{
 
 use crate::runtime::clock::Clock;
 
-/// Background work may use one in this many parts of the disk's time.
+/// Background work may use `1 / PARTS` of the disk's time.
 const PARTS: u64 = 4;
 /// How long background work stays limited after a sync that acknowledgements waited for.
 const ACTIVE_MICROS: u64 = 1_000_000;
-/// The longest pause, so that one stall of the disk does not cause a longer one.
+/// The longest pause of background work. Without it, a step that ran into a disk stall would pause
+/// the work for a multiple of that stall.
 const PAUSE_MICROS_MAX: u64 = 100_000;
 
 /// The disk time that background work has used. All times are in microseconds of [`Clock::micros`].

@@ -38,6 +38,7 @@ impl Move {
     }
 }
 
+/// The disks on which operators, disk balancing or the repair of a failed disk want replicas to be.
 #[derive(Default)]
 pub(crate) struct DiskRequests {
     pub(crate) moves: BTreeMap<PartitionId, Move>,

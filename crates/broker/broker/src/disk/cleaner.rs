@@ -17,7 +17,11 @@ use parking_lot::Mutex;
 use ottla_config::CleanerConfig;
 use ottla_types::PartitionId;
 
-use crate::{mailbox::{Input, Member, Router}, published::metrics::CleanerGauges, runtime::worker_pool::WorkerPool};
+use crate::{
+    mailbox::{Input, Member, Router},
+    published::metrics::CleanerGauges,
+    runtime::worker_pool::WorkerPool,
+};
 
 /// A dynamic `log.cleaner.threads` starts at most this many threads; further passes share them.
 const THREADS_MAX: usize = 64;

@@ -12,7 +12,10 @@ use tracing::warn;
 
 use ottla_storage::LogDir;
 
-use crate::{runtime::{clock::Clock, worker_pool::WorkerPool}, published::view::PartitionHandle};
+use crate::{
+    published::view::PartitionHandle,
+    runtime::{clock::Clock, worker_pool::WorkerPool},
+};
 
 /// The pause after a write. It bounds both the rate of syncs and the age of the saved offsets.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -9,7 +9,11 @@ use tracing::warn;
 use ottla_storage::Commit;
 use ottla_types::PartitionId;
 
-use crate::{runtime::clock::Clock, disk::Disk, mailbox::{Input, Mailbox}};
+use crate::{
+    disk::Disk,
+    mailbox::{Input, Mailbox},
+    runtime::clock::Clock,
+};
 
 /// Maximum delay between two runs of the journal's maintenance.
 const INTERVAL: Duration = Duration::from_millis(500);

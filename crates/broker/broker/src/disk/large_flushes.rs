@@ -9,7 +9,12 @@ use parking_lot::Mutex;
 use ottla_budget::Tenant;
 use ottla_types::{MonotonicMs, TopicId};
 
-use crate::runtime::{clock::Clock, fair_queue::FairQueue, window::Window, worker_pool::{Job, WorkerPool}};
+use crate::runtime::{
+    clock::Clock,
+    fair_queue::FairQueue,
+    window::Window,
+    worker_pool::{Job, WorkerPool},
+};
 
 /// How much of an operation's wait can be attributed to queueing behind large flushes. Any longer
 /// wait counts towards a stall.
@@ -27,7 +32,7 @@ pub(crate) struct LargeFlushes {
 struct State {
     queue: FairQueue<Flush>,
     running_bytes: usize,
-    /// The limit for `running_bytes`.
+    /// Limits the total size of the large flushes that run at once.
     window: Window,
     last_progress: MonotonicMs,
 }

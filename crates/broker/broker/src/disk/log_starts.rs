@@ -12,7 +12,10 @@ use tracing::warn;
 use ottla_storage::LogDir;
 use ottla_types::{Offset, PartitionId};
 
-use crate::{mailbox::{Input, LogStartPersisted, Router}, runtime::worker_pool::WorkerPool};
+use crate::{
+    mailbox::{Input, LogStartPersisted, Router},
+    runtime::worker_pool::WorkerPool,
+};
 
 #[derive(Default)]
 struct State {

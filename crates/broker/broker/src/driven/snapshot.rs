@@ -10,7 +10,13 @@ use ottla_storage::LogReader;
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
 
 use super::DrivenBroker;
-use crate::{api::{FetchError, FetchPartition, FetchRequest, FetchedPartition, Isolation, Reader, ReplicaRole}, fetch::fetch_now, published::view::PartitionHandle};
+use crate::{
+    api::{
+        FetchError, FetchPartition, FetchRequest, FetchedPartition, Isolation, Reader, ReplicaRole,
+    },
+    fetch::fetch_now,
+    published::view::PartitionHandle,
+};
 
 /// The state of a local replica at one moment, for the simulator's checks.
 pub struct ReplicaSnapshot {

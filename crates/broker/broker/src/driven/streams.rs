@@ -6,7 +6,7 @@ use ottla_rpc::replication::{FollowerMessage, LeaderMessage};
 use ottla_types::BrokerId;
 
 use super::{Call, DrivenBroker, Uplink};
-use crate::{send_queue::FollowerStream, replication::replica_stream::FollowerStreams};
+use crate::{replication::replica_stream::FollowerStreams, send_queue::FollowerStream};
 
 /// The leader's end of a replica stream. Dropping it closes the stream.
 pub struct Downlink {

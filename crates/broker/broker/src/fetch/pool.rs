@@ -16,7 +16,11 @@ use super::{
     ReadPlan,
     reading::{DiskAccess, Read, ReadLimits, is_inline, read_all},
 };
-use crate::{api::{FetchError, FetchRequest, NotServed, Reader, ReplicaRole}, handle::BrokerHandle, published::view::PartitionHandle};
+use crate::{
+    api::{FetchError, FetchRequest, NotServed, Reader, ReplicaRole},
+    handle::BrokerHandle,
+    published::view::PartitionHandle,
+};
 
 /// The plans and limits of one fetch, shared by the pool jobs that read for it.
 struct Planned {

@@ -12,7 +12,12 @@ use super::{
     reading::{Delivery, DiskAccess, ReadLimits, read_all},
     remote,
 };
-use crate::{api::{FetchError, FetchedPartition, FetchedRecords, Isolation}, runtime::clock::Clock, handle::BrokerHandle, published::view::{PartitionHandle, View, Waiter}};
+use crate::{
+    api::{FetchError, FetchedPartition, FetchedRecords, Isolation},
+    handle::BrokerHandle,
+    published::view::{PartitionHandle, View, Waiter},
+    runtime::clock::Clock,
+};
 
 /// How long a read waits for the bucket. The download continues after the timeout, so that the next
 /// read finds it cached.
@@ -158,7 +163,7 @@ impl BrokerHandle {
         self.shared.io_pool.run(job).await
     }
 
-    /// Creates a watch on those of the partitions that have a local replica.
+    /// Creates a watch on the partitions in `ids`, ignoring any without a local replica.
     pub fn watch_logs(&self, ids: &[PartitionId]) -> LogWatch {
         LogWatch {
             partitions: ids

@@ -11,7 +11,11 @@ use ottla_storage::{LogReader, ReadError, without_waiting};
 use ottla_types::{MonotonicMs, Offset};
 
 use super::{ReadPlan, remote};
-use crate::{api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords, Isolation, Reader}, runtime::clock::Clock, published::view::View};
+use crate::{
+    api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords, Isolation, Reader},
+    published::view::View,
+    runtime::clock::Clock,
+};
 
 /// Maximum number of partitions that a fetch reads on a network thread.
 const INLINE_PARTITIONS_MAX: usize = 16;
@@ -175,7 +179,7 @@ pub(super) fn read_all(plans: &[ReadPlan], limits: &ReadLimits, disk: &mut DiskA
     reading.read
 }
 
-/// The progress of [`read_all`].
+/// The state of one [`read_all`] call: the remaining byte limit and the results so far.
 struct Reading<'a> {
     limits: &'a ReadLimits,
     bytes_left: usize,

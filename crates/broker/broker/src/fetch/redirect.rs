@@ -15,7 +15,14 @@ use std::{
 use ottla_types::BrokerId;
 
 use super::{ReadPlan, plan_range};
-use crate::{api::{ClientRack, FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition, NotServed, Reader, ReplicaRole}, handle::BrokerHandle, published::view::{PartitionHandle, View}};
+use crate::{
+    api::{
+        ClientRack, FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource,
+        FetchedPartition, NotServed, Reader, ReplicaRole,
+    },
+    handle::BrokerHandle,
+    published::view::{PartitionHandle, View},
+};
 
 /// How long a broker with stale metadata lets idle consumers wait before sending them elsewhere. It
 /// is longer than a controller election takes.

@@ -12,7 +12,11 @@ use ottla_storage::AbortedTransaction;
 use ottla_types::{Offset, PartitionId};
 
 use super::ReadPlan;
-use crate::{api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords, Isolation}, handle::BrokerHandle, published::view::View};
+use crate::{
+    api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords, Isolation},
+    handle::BrokerHandle,
+    published::view::View,
+};
 
 /// Maximum number of partitions that one fetch downloads from the bucket concurrently.
 const DOWNLOADS_MAX: usize = 16;

@@ -8,7 +8,16 @@ use std::sync::Arc;
 
 use ottla_types::PartitionId;
 
-use crate::{api::{Acks, NotServed, ProduceEntry, ProduceError, append_condition::AppendCondition}, handle::bypass::Bypass, mailbox::{completion::{Completion, PendingBatch, Resend, Ticket}, ProduceInput, rejected::BatchSequence}, published::{metrics::BrokerMetrics, view::PartitionRegistry}};
+use crate::{
+    api::{Acks, NotServed, ProduceEntry, ProduceError, append_condition::AppendCondition},
+    handle::bypass::Bypass,
+    mailbox::{
+        ProduceInput,
+        completion::{Completion, PendingBatch, Resend, Ticket},
+        rejected::BatchSequence,
+    },
+    published::{metrics::BrokerMetrics, view::PartitionRegistry},
+};
 
 /// Broker state needed to route produce batches to shards.
 pub(crate) struct Admission<'a> {

@@ -17,7 +17,13 @@ use std::{
 use ottla_controller_client::MetadataCache;
 use ottla_types::{BrokerId, PartitionId};
 
-use crate::{api::NotServed, runtime::clock::Clock, disk::Disks, mailbox::{Member, Router}, published::view::View};
+use crate::{
+    api::NotServed,
+    disk::Disks,
+    mailbox::{Member, Router},
+    published::view::View,
+    runtime::clock::Clock,
+};
 
 /// How often a waiting request checks whether its shard is blocked and its partition has moved.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -7,7 +7,11 @@ use std::{
 
 use ottla_types::{PartitionId, PartitionIndex, StrayKind, validate_topic_name};
 
-use crate::{api::LogDirInfo, disk::{Disk, choice::is_cordoned}, handle::BrokerHandle};
+use crate::{
+    api::LogDirInfo,
+    disk::{Disk, choice::is_cordoned},
+    handle::BrokerHandle,
+};
 
 /// Why a replica is not being moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

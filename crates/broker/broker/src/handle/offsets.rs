@@ -9,7 +9,11 @@ use tokio::time::Instant;
 use ottla_replication::lineage;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
-use crate::{api::{FoundOffset, Isolation, ListOffsetsError, NotServed, OffsetQuery}, handle::{confirm::CONFIRMATION_WAIT, BrokerHandle}, published::view::View};
+use crate::{
+    api::{FoundOffset, Isolation, ListOffsetsError, NotServed, OffsetQuery},
+    handle::{BrokerHandle, confirm::CONFIRMATION_WAIT},
+    published::view::View,
+};
 
 impl BrokerHandle {
     /// Looks up an offset on the leader. Returns `None` if no record matches.

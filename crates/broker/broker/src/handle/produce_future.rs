@@ -13,7 +13,12 @@ use std::{
 
 use tokio::time::{Instant, Sleep};
 
-use crate::{api::ProduceError, handle::bypass::{Bypass, RECHECK_INTERVAL}, runtime::clock::Clock, mailbox::completion::{Completion, ProduceResult, Resend}};
+use crate::{
+    api::ProduceError,
+    handle::bypass::{Bypass, RECHECK_INTERVAL},
+    mailbox::completion::{Completion, ProduceResult, Resend},
+    runtime::clock::Clock,
+};
 
 /// A future that yields one result per produced batch, in request order. Dropping it does not
 /// cancel the appends.
@@ -94,7 +99,7 @@ mod tests {
     use ottla_types::BrokerId;
 
     use super::*;
-    use crate::mailbox::{completion::PendingBatch, Router};
+    use crate::mailbox::{Router, completion::PendingBatch};
 
     #[tokio::test]
     async fn batches_without_a_result_time_out_at_the_deadline() {

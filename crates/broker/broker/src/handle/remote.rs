@@ -15,7 +15,12 @@ use ottla_replication::lineage::{self, EpochStart};
 use ottla_storage::{AbortedTransaction, LogReader, ReadError};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
-use crate::{api::{CopyError, DeleteRecordsError, Download, NotServed, ReplicaRole}, handle::BrokerHandle, mailbox::Input, published::view::{PartitionHandle, RemoteState}};
+use crate::{
+    api::{CopyError, DeleteRecordsError, Download, NotServed, ReplicaRole},
+    handle::BrokerHandle,
+    mailbox::Input,
+    published::view::{PartitionHandle, RemoteState},
+};
 
 /// Why a change of remote logs is not known to be in effect on this broker.
 #[derive(Debug, thiserror::Error)]

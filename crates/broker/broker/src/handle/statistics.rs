@@ -7,7 +7,11 @@ use futures::FutureExt as _;
 
 use ottla_types::{Offset, PartitionId};
 
-use crate::{api::ReplicaRole, handle::BrokerHandle, published::{metrics::TopicCounters, view::PartitionHandle}};
+use crate::{
+    api::ReplicaRole,
+    handle::BrokerHandle,
+    published::{metrics::TopicCounters, view::PartitionHandle},
+};
 
 /// The per-partition metrics of one local replica.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,11 @@ use ottla_records::batches;
 use ottla_replication::lineage::{self, EpochStart, Position};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
-use crate::{api::{FetchError, FetchRequest, FetchResult, FetchedRecords}, handle::BrokerHandle, published::view::View};
+use crate::{
+    api::{FetchError, FetchRequest, FetchResult, FetchedRecords},
+    handle::BrokerHandle,
+    published::view::View,
+};
 
 /// How long a request waits for the bucket. Downloads continue after the timeout, so that a retry
 /// finds them cached.

@@ -15,7 +15,15 @@ use ottla_storage::{
 };
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
-use crate::{api::{DeleteRecordsError, append_condition::AppendCondition}, mailbox::{completion::Ticket, rejected::{BatchSequence, BatchTarget}}, send_queue::{CreditGuard, FollowerStream}, config::settings::Settings};
+use crate::{
+    api::{DeleteRecordsError, append_condition::AppendCondition},
+    config::settings::Settings,
+    mailbox::{
+        completion::Ticket,
+        rejected::{BatchSequence, BatchTarget},
+    },
+    send_queue::{CreditGuard, FollowerStream},
+};
 
 pub(crate) struct ProduceInput {
     pub(crate) id: PartitionId,
@@ -80,7 +88,7 @@ pub(crate) type FrameRecords = smallvec::SmallVec<[Bytes; 2]>;
 pub(crate) struct RecoveredLog {
     pub(crate) id: PartitionId,
     pub(crate) topic: Arc<str>,
-    /// `None` if the log is unwritten.
+    /// The open log, or `None` if the replica never had a record and has no files.
     pub(crate) log: Option<Box<Log>>,
     pub(crate) high_watermark: Offset,
     /// Whether recovery found corruption in records that had been flushed.
@@ -90,7 +98,7 @@ pub(crate) struct RecoveredLog {
 }
 
 impl RecoveredLog {
-    /// Wraps an opened log, or `None` for an unwritten one.
+    /// Wraps an opened log. `opened` is `None` if the replica never had a record and has no files.
     pub(crate) fn new(id: PartitionId, topic: Arc<str>, opened: OpenedLog) -> RecoveredLog {
         let (log, recovery) = opened.unzip();
         let recovery = recovery.unwrap_or_default();

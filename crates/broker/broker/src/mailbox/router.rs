@@ -19,7 +19,7 @@ pub(crate) struct Router {
     blocked: AtomicUsize,
 }
 
-/// Marks a shard as blocked until it is dropped.
+/// A guard that marks a shard as blocked for as long as the guard exists.
 pub(crate) struct Blocked<'a>(&'a Router, &'a Mailbox);
 
 impl Drop for Blocked<'_> {

@@ -17,7 +17,11 @@ use super::{
     follow::{BACK_OFF_MS, record_truncation},
     log::{OpenLog, log_marks},
 };
-use crate::{api::{CopyError, Download}, partition::env::Env, mailbox::FrameInput};
+use crate::{
+    api::{CopyError, Download},
+    mailbox::FrameInput,
+    partition::env::Env,
+};
 
 impl Partition {
     pub(crate) fn on_stream_up(&mut self, env: &Env, now: Now, leader: BrokerId) {

@@ -20,7 +20,15 @@ use super::{
     produce::{self, BatchVerdict, produce_error},
     write_group::{Relation, WriteGroup, Written},
 };
-use crate::{api::{CopyError, ProduceError, Pulled}, disk::Writer, partition::env::Env, mailbox::{AckInput, ChunkRead, DeleteRecordsInput, ProduceInput, SubscribeInput, rejected::{BatchSequence, UnclaimedBatches}}};
+use crate::{
+    api::{CopyError, ProduceError, Pulled},
+    disk::Writer,
+    mailbox::{
+        AckInput, ChunkRead, DeleteRecordsInput, ProduceInput, SubscribeInput,
+        rejected::{BatchSequence, UnclaimedBatches},
+    },
+    partition::env::Env,
+};
 
 impl Partition {
     /// Queues a batch for [`Partition::append_queued`], which the shard calls once per round.

@@ -10,7 +10,7 @@ use super::{
     log::{LocalLog, OpenLog},
     metadata::Metadata,
 };
-use crate::{disk::Writer, partition::env::Env, mailbox::RunningPass};
+use crate::{disk::Writer, mailbox::RunningPass, partition::env::Env};
 
 /// After a failed compaction pass, the partition is skipped for this many `log.cleaner.backoff.ms`
 /// periods.

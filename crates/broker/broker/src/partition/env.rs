@@ -5,8 +5,20 @@ use std::sync::Arc;
 use ottla_budget::Budget;
 use ottla_controller_client::ControllerClient;
 
-use crate::{disk::{cleaner::Cleaner, choice::DiskChoice}, runtime::{clock::Clock, worker_pool::WorkerPool}, config::BrokerConfig, mailbox::Mailbox, published::metrics::BrokerMetrics, replication::{outgoing::Outgoing, replica_fetcher::Fetchers, replica_stream::FollowerStreams, throttle::ReplicationThrottle}, partition::role_log::RoleLog};
+use crate::{
+    config::BrokerConfig,
+    disk::{choice::DiskChoice, cleaner::Cleaner},
+    mailbox::Mailbox,
+    partition::role_log::RoleLog,
+    published::metrics::BrokerMetrics,
+    replication::{
+        outgoing::Outgoing, replica_fetcher::Fetchers, replica_stream::FollowerStreams,
+        throttle::ReplicationThrottle,
+    },
+    runtime::{clock::Clock, worker_pool::WorkerPool},
+};
 
+/// The services that one shard passes to each of its partitions.
 pub(crate) struct Env {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) clock: Clock,

@@ -5,7 +5,14 @@ use ottla_storage::{Commit, FlushDone, Log, LogError};
 use ottla_types::{FlushMode, MonotonicMs};
 
 use super::log::LocalLog;
-use crate::{partition::{env::Env, flush_task::{DeferredFlush, FlushTask}}, config::settings::TopicSettings, runtime::window::Window};
+use crate::{
+    config::settings::TopicSettings,
+    partition::{
+        env::Env,
+        flush_task::{DeferredFlush, FlushTask},
+    },
+    runtime::window::Window,
+};
 
 /// How long a background flush, which no append waits for, may yield the disk to the syncs that
 /// appends do wait for. The limit exists because retention deletes segments only after a flush.
@@ -16,7 +23,7 @@ pub(super) struct FlushState {
     progress: Progress,
     /// The appended bytes that no flush or journal sync covers yet. Counted only with fsync.
     new_bytes: usize,
-    /// The limit for `new_bytes`.
+    /// Limits the bytes that may be appended while a flush is in flight.
     window: Window,
     /// Whether the latest appends were left to the shard's journal sync.
     awaits_journal: bool,

@@ -8,9 +8,14 @@ use ottla_budget::Tenant;
 use ottla_storage::FlushJob;
 use ottla_types::PartitionId;
 
-use crate::{runtime::clock::Clock, disk::{Budget, Disk, Flushes}, partition::env::Env, mailbox::{Input, Mailbox}};
+use crate::{
+    disk::{Budget, Disk, Flushes},
+    mailbox::{Input, Mailbox},
+    partition::env::Env,
+    runtime::clock::Clock,
+};
 
-/// A flush, with what it needs to run and to report.
+/// A flush of one log, with everything needed to run it on a pool and post the result to its shard.
 pub(crate) struct FlushTask {
     id: PartitionId,
     /// The tenant whose fair share of the flush pool this flush uses.

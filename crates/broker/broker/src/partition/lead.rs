@@ -19,7 +19,10 @@ use super::{
     divergence::describe_log,
     session::{Session, Source},
 };
-use crate::{partition::env::Env, mailbox::{AckInput, ChunkRead, SubscribeInput}};
+use crate::{
+    mailbox::{AckInput, ChunkRead, SubscribeInput},
+    partition::env::Env,
+};
 
 /// A leader's state for its followers. It is emptied when a leader epoch ends.
 #[derive(Default)]

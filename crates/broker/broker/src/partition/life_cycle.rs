@@ -16,7 +16,11 @@ use super::{
     Now, Partition, context::Context, damage, divergence, inherit::UnfitLog, metadata, publish,
     remote::RemoteChange,
 };
-use crate::{api::{DeleteRecordsError, NotServed, ProduceError}, partition::{env::Env, role_log::log_role}, config::settings::TopicSettings};
+use crate::{
+    api::{DeleteRecordsError, NotServed, ProduceError},
+    config::settings::TopicSettings,
+    partition::{env::Env, role_log::log_role},
+};
 
 impl Partition {
     /// Applies a metadata update. `settings` is set if the topic's configuration may have changed.

@@ -18,7 +18,12 @@ use ottla_storage::{ActiveProducer, Damage, DiskError, Log, LogCopy, LogDirError
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex};
 
 use super::Now;
-use crate::{disk::Disk, partition::{env::Env, log_limits::LogLimit}, config::settings::TopicSettings, published::view::PartitionHandle};
+use crate::{
+    config::settings::TopicSettings,
+    disk::Disk,
+    partition::{env::Env, log_limits::LogLimit},
+    published::view::PartitionHandle,
+};
 
 /// The log of one replica, with its name and its disk.
 pub(crate) struct LocalLog {
@@ -52,7 +57,7 @@ pub(super) struct OpenLog<'a> {
 }
 
 impl LocalLog {
-    /// Takes a recovered log, or `None` for an unwritten one.
+    /// Wraps a recovered log. `log` is `None` if the replica never had a record and has no files.
     pub(super) fn new(handle: PartitionHandle, disk: Arc<Disk>, log: Option<Box<Log>>) -> LocalLog {
         LocalLog {
             handle: Arc::new(handle),
@@ -226,7 +231,8 @@ impl LocalLog {
         }
     }
 
-    /// Returns the log if it was open.
+    /// Marks the log as offline. Returns the storage log if it was open, for the caller to close or
+    /// drop.
     pub(super) fn take_offline(&mut self) -> Option<Box<Log>> {
         match std::mem::replace(&mut self.state, LogState::Offline) {
             LogState::Open(log) => Some(log),

@@ -15,7 +15,10 @@ use ottla_metadata::Image;
 use ottla_storage::PRODUCER_BYTES;
 use ottla_types::PartitionId;
 
-use crate::{BrokerConfig, BrokerHandle, published::view::{PartitionHandle, PartitionRegistry}};
+use crate::{
+    BrokerConfig, BrokerHandle,
+    published::view::{PartitionHandle, PartitionRegistry},
+};
 
 /// If all logs together have more segments than this, the largest logs roll on an append only for
 /// `segment.bytes`, and not for `segment.ms` or a full index.

@@ -15,7 +15,11 @@ use super::{
     flush::{FlushOutcome, FlushState},
     retention::enforce_limit,
 };
-use crate::{disk::Disk, partition::{env::Env, log_limits::LogLimit}, mailbox::{LogStartPersisted, RunningPass}};
+use crate::{
+    disk::Disk,
+    mailbox::{LogStartPersisted, RunningPass},
+    partition::{env::Env, log_limits::LogLimit},
+};
 
 impl Partition {
     pub(super) fn start_flush_if_fsync(&mut self, env: &Env) {

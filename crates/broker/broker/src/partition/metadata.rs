@@ -8,7 +8,10 @@ use ottla_replication::{
 use ottla_types::{BrokerId, FlushMode, Offset};
 
 use super::{inherit::Inheritance, remote::Remote};
-use crate::{api::LeaderHint, disk::Writer, config::settings::TopicSettings, published::view::PartitionHandle};
+use crate::{
+    api::LeaderHint, config::settings::TopicSettings, disk::Writer,
+    published::view::PartitionHandle,
+};
 
 /// Partition metadata that the replication state machine does not track.
 #[derive(Default)]

@@ -16,7 +16,13 @@ use super::{
     log::LocalLog,
     undecided::{UndecidedBatches, WaitingProduce},
 };
-use crate::{api::{Acks, ProduceError, Produced}, mailbox::{completion::{Resend, Ticket}, ProduceInput}};
+use crate::{
+    api::{Acks, ProduceError, Produced},
+    mailbox::{
+        ProduceInput,
+        completion::{Resend, Ticket},
+    },
+};
 
 /// The produced batches that the partition has not responded to yet.
 #[derive(Default)]

@@ -13,7 +13,20 @@ use super::{
     metadata::Metadata,
     transactions::{MarkerId, MarkerVerdict, Transactions},
 };
-use crate::{api::{Acks, NotServed, ProduceError, Produced, append_condition::{AppendCondition, Unmet}}, mailbox::{completion::Ticket, ProduceInput, rejected::{BatchSequence, RejectedBatches}}, disk::Writer, partition::env::Env, config::settings::TopicSettings};
+use crate::{
+    api::{
+        Acks, NotServed, ProduceError, Produced,
+        append_condition::{AppendCondition, Unmet},
+    },
+    config::settings::TopicSettings,
+    disk::Writer,
+    mailbox::{
+        ProduceInput,
+        completion::Ticket,
+        rejected::{BatchSequence, RejectedBatches},
+    },
+    partition::env::Env,
+};
 
 /// The state for checking producer sequences that is not stored in the log.
 #[derive(Default)]

@@ -9,7 +9,10 @@ use ottla_storage::{Log, LogReader};
 use ottla_types::Offset;
 
 use super::context::Context;
-use crate::{api::ReplicaRole, published::view::{ReadReplicas, TransactionView, View}};
+use crate::{
+    api::ReplicaRole,
+    published::view::{ReadReplicas, TransactionView, View},
+};
 
 /// Maximum number of uncommitted leader epochs in a [`LogReport`], which bounds its size.
 const UNCOMMITTED_EPOCHS_MAX: usize = 8;

@@ -12,7 +12,10 @@ use ottla_replication::Replica;
 use ottla_storage::{Log, LogError, Retention};
 use ottla_types::{BrokerId, Offset, TimeBounds};
 
-use crate::{config::settings::TopicSettings, published::view::{RemoteState, Verification}};
+use crate::{
+    config::settings::TopicSettings,
+    published::view::{RemoteState, Verification},
+};
 
 /// A replica's view of its partition's log in the bucket. It is `None` unless the partition has
 /// records in the bucket or uploads them.

@@ -22,7 +22,13 @@ use ottla_storage::{ReadError, without_waiting};
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, Offset};
 
 use super::context::Context;
-use crate::{partition::env::Env, send_queue::FollowerStream, mailbox::{AckInput, ChunkRead, Input, SubscribeInput}, replication::throttle::Grant, runtime::window::Window};
+use crate::{
+    mailbox::{AckInput, ChunkRead, Input, SubscribeInput},
+    partition::env::Env,
+    replication::throttle::Grant,
+    runtime::window::Window,
+    send_queue::FollowerStream,
+};
 
 /// Size of one disk read for a follower that is catching up.
 const CHUNK_BYTES: usize = 1 << 20;

@@ -13,7 +13,11 @@ use ottla_storage::Log;
 use ottla_types::{MonotonicMs, Offset};
 
 use super::{Changes, context::Context};
-use crate::{api::{ProduceError, append_condition::AppendCondition}, mailbox::ProduceInput, published::view::TransactionView};
+use crate::{
+    api::{ProduceError, append_condition::AppendCondition},
+    mailbox::ProduceInput,
+    published::view::TransactionView,
+};
 
 /// Maximum number of open transactions listed in a partition view. Writes to the others are
 /// verified with the coordinator every time.

@@ -11,7 +11,10 @@
 use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset};
 
-use crate::{api::{ProduceError, Produced}, mailbox::completion::Ticket};
+use crate::{
+    api::{ProduceError, Produced},
+    mailbox::completion::Ticket,
+};
 
 /// How long a former leader waits to learn whether a pending batch was committed. The wait is
 /// limited because the responses to the producer's later requests queue behind it.
@@ -82,7 +85,10 @@ impl UndecidedBatches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{api::Acks, mailbox::completion::{Completion, PendingBatch, Resend}};
+    use crate::{
+        api::Acks,
+        mailbox::completion::{Completion, PendingBatch, Resend},
+    };
 
     #[test]
     fn only_a_demoted_former_leader_fails_its_pending_batches_within_a_second() {

@@ -13,7 +13,10 @@ use super::{
     Now,
     transactions::{MarkerId, Transactions},
 };
-use crate::{api::{Acks, ProduceError, append_condition::AppendCondition}, mailbox::{completion::Ticket, ProduceInput}};
+use crate::{
+    api::{Acks, ProduceError, append_condition::AppendCondition},
+    mailbox::{ProduceInput, completion::Ticket},
+};
 
 /// Size at which the batches collected in a round are written with one vectored write.
 const GROUP_BYTES_MAX: usize = 4 << 20;

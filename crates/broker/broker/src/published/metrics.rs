@@ -70,7 +70,7 @@ counters! {
     BrokerMetrics, CounterValues, "one broker";
     /// Producers whose state was evicted because the broker or one partition tracked too many.
     evicted_producers,
-    /// Batches that were rejected because their producer's state had been evicted or had expired
+    /// Batches that were rejected because their producer's state had been evicted
     /// (guarantee `idempotent-writes`).
     forgotten_producer_batches,
     /// Batches with sequence 0 that were accepted although they may be duplicates, because the log

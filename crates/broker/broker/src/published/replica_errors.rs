@@ -57,7 +57,7 @@ impl ReplicaErrors {
         self.0.lock().values().any(|error| error.is_recent(now))
     }
 
-    /// Treats the recent errors as if they had just happened again.
+    /// Extends the lifetime of all recent errors, because their cause is known to persist.
     pub(crate) fn renew(&self, now: MonotonicMs) {
         for error in self
             .0

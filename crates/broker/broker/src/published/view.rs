@@ -25,8 +25,8 @@ use ottla_types::{
     BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId, ProducerEpoch, ProducerId,
 };
 
-use crate::api::{LeaderHint, NotServed, ReplicaRole, ReplicaStatus};
 use crate::api::append_condition::VerificationGuard;
+use crate::api::{LeaderHint, NotServed, ReplicaRole, ReplicaStatus};
 use crate::published::metrics::{TopicCounters, TopicMetrics};
 
 #[derive(Clone, Default)]
@@ -501,7 +501,7 @@ mod tests {
             busy.wake();
             waiter.notify.notified().await;
         }
-        assert_eq!(quiet.waiters.lock().len(), 1, "bounded-resources");
+        assert_eq!(quiet.waiters.lock().len(), 1);
         quiet.wake();
         waiter.notify.notified().await;
     }

@@ -7,7 +7,7 @@ use ottla_replication::BrokerMap;
 use ottla_rpc::block::Progress;
 use ottla_types::BrokerId;
 
-use crate::{send_queue::FollowerStream, replication::replica_fetcher::Fetchers};
+use crate::{replication::replica_fetcher::Fetchers, send_queue::FollowerStream};
 
 /// The replication messages of one shard round. Each shard has its own buffer, so that a blocked
 /// shard does not delay the messages of other shards.

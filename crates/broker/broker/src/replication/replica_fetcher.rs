@@ -39,7 +39,10 @@ use ottla_rpc::{
 use ottla_tasks::{Backoff, RepeatedFailure, Task, TaskGroup, next_tick};
 use ottla_types::{BrokerId, Level, with_causes};
 
-use crate::{send_queue::{CATCH_UP_STREAM, LIVE_STREAM, Outbound, SendQueue}, mailbox::{FrameInput, Input, Router}};
+use crate::{
+    mailbox::{FrameInput, Input, Router},
+    send_queue::{CATCH_UP_STREAM, LIVE_STREAM, Outbound, SendQueue},
+};
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 const BACK_OFF_MAX: Duration = Duration::from_millis(100);
@@ -461,6 +464,7 @@ impl Fetchers {
     }
 }
 
+/// The leader's address and both brokers' registrations. A stream is reopened if any of it changes.
 #[derive(PartialEq, Eq)]
 struct Target {
     address: String,

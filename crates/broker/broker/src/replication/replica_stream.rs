@@ -33,7 +33,11 @@ use ottla_rpc::{
 };
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
-use crate::{config::BrokerConfig, send_queue::{CATCH_UP_STREAM, FollowerStream, LIVE_STREAM, PING_STREAM, StreamSettings}, mailbox::{AckInput, Input, Router, SubscribeInput}};
+use crate::{
+    config::BrokerConfig,
+    mailbox::{AckInput, Input, Router, SubscribeInput},
+    send_queue::{CATCH_UP_STREAM, FollowerStream, LIVE_STREAM, PING_STREAM, StreamSettings},
+};
 
 /// Maximum size of a message from a follower. It fits acknowledgements for 100,000 partitions and
 /// bounds the memory used for decoding (guarantee `access-control`).

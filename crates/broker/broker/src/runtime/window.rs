@@ -42,7 +42,7 @@ impl Window {
         }
     }
 
-    /// Replaces the upper bound.
+    /// Returns this window with a maximum size of `bytes_max`.
     pub(crate) fn up_to(self, bytes_max: usize) -> Window {
         Window {
             bytes: self.bytes.min(bytes_max),

@@ -28,6 +28,7 @@ pub(crate) struct Outbound {
     pub(crate) closed: bool,
 }
 
+/// A follower's queue of messages to its leader on one replica stream.
 pub(crate) struct SendQueue {
     /// Whether this is the live stream, which also carries acknowledgements.
     is_live: bool,

@@ -7,7 +7,11 @@ use ottla_replication::slot::{Expectations, Placement};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
 use super::{Shard, opening::must_be_complete};
-use crate::{mailbox::{Member, RecoveredLog, group_of}, partition::{Now, Partition}, config::settings::Settings};
+use crate::{
+    config::settings::Settings,
+    mailbox::{Member, RecoveredLog, group_of},
+    partition::{Now, Partition},
+};
 
 impl Shard {
     pub(super) fn on_image(&mut self, now: Now, settings: Arc<Settings>, changed: &Changed) {

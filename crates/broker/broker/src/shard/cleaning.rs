@@ -10,7 +10,11 @@ use ottla_storage::{CleanError, CleanStep};
 use ottla_types::{MonotonicMs, PartitionId};
 
 use super::Shard;
-use crate::{mailbox::{Input, RunningPass}, published::metrics::CleanerGauges, partition::Now};
+use crate::{
+    mailbox::{Input, RunningPass},
+    partition::Now,
+    published::metrics::CleanerGauges,
+};
 
 /// Compaction steps that an unthrottled pass runs on the cleaner pool before returning to the
 /// shard.

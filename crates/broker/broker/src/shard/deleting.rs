@@ -9,7 +9,11 @@ use ottla_types::{Offset, PartitionId};
 use tracing::{info, warn};
 
 use super::{Location, Shard};
-use crate::{api::ProduceError, partition::{Now, Partition}, published::view::LogCounts};
+use crate::{
+    api::ProduceError,
+    partition::{Now, Partition},
+    published::view::LogCounts,
+};
 
 /// The state of a closed replica that the removal of its directory needs.
 #[derive(Default)]
@@ -203,7 +207,10 @@ mod tests {
     use ottla_metadata::Record;
 
     use super::*;
-    use crate::{background::maintenance, shard::testing::{Rig, batch, id, on, topic}};
+    use crate::{
+        background::maintenance,
+        shard::testing::{Rig, batch, id, on, topic},
+    };
 
     #[test]
     fn the_shard_does_not_wait_for_a_removal_on_a_stalled_disk() {

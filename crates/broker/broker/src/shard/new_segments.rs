@@ -118,7 +118,10 @@ mod tests {
     use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
     use super::*;
-    use crate::{send_queue::CreditGuard, shard::testing::{Rig, batch, id, offsets, on, topic}};
+    use crate::{
+        send_queue::CreditGuard,
+        shard::testing::{Rig, batch, id, offsets, on, topic},
+    };
 
     fn frame(partition: i32, has_records: bool) -> FrameInput {
         let id = id(1, partition);

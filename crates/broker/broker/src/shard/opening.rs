@@ -9,7 +9,12 @@ use ottla_types::{BrokerId, Offset, PartitionId, with_causes};
 use tracing::warn;
 
 use super::{Location, Shard};
-use crate::{disk::Disk, mailbox::{OpenedLog, RecoveredLog}, partition::Now, config::settings::TopicSettings};
+use crate::{
+    config::settings::TopicSettings,
+    disk::Disk,
+    mailbox::{OpenedLog, RecoveredLog},
+    partition::Now,
+};
 
 /// Delay before retrying a log that failed to open with a persistent disk error.
 const REOPEN_MS: u64 = 30_000;

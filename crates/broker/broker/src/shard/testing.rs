@@ -14,7 +14,16 @@ use ottla_types::{
 };
 
 use super::{Shard, TICK_MS};
-use crate::{Acks, BrokerConfig, ProduceEntry, ProduceFuture, assembly::{Parts, Platform}, runtime::{clock::{Clock, DrivenClock}, worker_pool::WorkerPool}, disk::DiskPools, mailbox::Input};
+use crate::{
+    Acks, BrokerConfig, ProduceEntry, ProduceFuture,
+    assembly::{Parts, Platform},
+    disk::DiskPools,
+    mailbox::Input,
+    runtime::{
+        clock::{Clock, DrivenClock},
+        worker_pool::WorkerPool,
+    },
+};
 
 pub(super) struct Rig {
     pub(super) shard: Shard,

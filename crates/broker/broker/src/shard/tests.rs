@@ -9,7 +9,10 @@ use ottla_storage::testing::{FailedReads, Faults};
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 
 use super::testing::{Rig, batch, id, offsets, on, topic};
-use crate::{send_queue::{CreditGuard, FollowerStream}, mailbox::{FrameInput, Input, SubscribeInput}};
+use crate::{
+    mailbox::{FrameInput, Input, SubscribeInput},
+    send_queue::{CreditGuard, FollowerStream},
+};
 
 const PEER: BrokerId = BrokerId(2);
 const ENOMEM: i32 = 12;

@@ -15,7 +15,10 @@ use parking_lot::Mutex;
 use ottla_tasks::{Task, TaskGroup};
 
 use super::Shard;
-use crate::{disk::journal::JournalSync, mailbox::{Mailbox, NextTimer}};
+use crate::{
+    disk::journal::JournalSync,
+    mailbox::{Mailbox, NextTimer},
+};
 
 impl Shard {
     /// Starts the shard's two threads, which end after a request to stop. Also spawns in `tasks`

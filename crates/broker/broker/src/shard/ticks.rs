@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use ottla_types::{MonotonicMs, PartitionId};
 
 use super::Shard;
-use crate::partition::{log_limits::LogLimits, Activity, Now, Partition};
+use crate::partition::{Activity, Now, Partition, log_limits::LogLimits};
 
 /// Every this many ticks there is a *full* tick, which also visits idle partitions.
 const IDLE_TICKS: u64 = 5;

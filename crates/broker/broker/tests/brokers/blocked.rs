@@ -174,7 +174,7 @@ async fn a_log_whose_creation_hangs_gives_up_its_leadership() {
     })
     .await;
     drop(frozen);
-    wait_for("the end of the mark", || {
+    wait_for("the disk fault to be cleared", || {
         rig.record(id).disk_fault(ONE).is_none()
     })
     .await;

@@ -142,5 +142,5 @@ async fn acknowledged_records_are_never_lost_duplicated_or_reordered() {
                 .get()
         })
         .sum();
-    assert_eq!(lost, 0, "safe-truncation");
+    assert_eq!(lost, 0);
 }

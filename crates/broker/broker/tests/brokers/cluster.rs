@@ -43,7 +43,7 @@ async fn a_killed_leader_is_replaced_and_rejoins() {
         // This producer is not idempotent, so a retry after the leader died may be a duplicate.
         let mut once = values.clone();
         once.dedup();
-        assert_eq!(once, expected, "acked-records-survive");
+        assert_eq!(once, expected);
     }
 }
 

@@ -153,7 +153,10 @@ async fn a_disk_is_reported_while_a_shard_is_blocked() {
     });
     rig.cluster.handle(1).move_replica("led", 0, "/b").unwrap();
     wait_for("the switch", || has_path(&rig.a, "moving.tmp")).await;
-    wait_for("the mark", || rig.record(id).disk_fault(ONE).is_some()).await;
+    wait_for("the disk fault in the metadata", || {
+        rig.record(id).disk_fault(ONE).is_some()
+    })
+    .await;
     assert_eq!(rig.record(id).leader(), Some(BrokerId(2)));
     rig.a.set_faults(Faults::default());
 }

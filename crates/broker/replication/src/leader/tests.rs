@@ -138,7 +138,7 @@ fn flushed_offsets_count_with_fsync_and_log_end_offsets_without() {
     let mut ack = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     ack.log(3, 10);
     ack.report(report(B2, 10, 10));
-    assert_eq!(ack.leader.high_watermark(), o(3), "acked-means-replicated");
+    assert_eq!(ack.leader.high_watermark(), o(3));
     let mut page = Fixture::new(FlushMode::PageCache, &[ME, B2]);
     page.log(0, 10);
     page.report(report(B2, 9, 0));
@@ -168,7 +168,7 @@ fn below_min_isr_the_high_watermark_does_not_advance() {
     let mut f = Fixture::new(FlushMode::Fsync, &[ME]);
     assert!(!f.leader.has_min_isr());
     f.log(10, 10);
-    assert_eq!(f.leader.high_watermark(), o(0), "acked-means-replicated");
+    assert_eq!(f.leader.high_watermark(), o(0));
 }
 
 #[test]
@@ -218,11 +218,7 @@ fn a_switch_to_fsync_completes_under_constant_load() {
         f.log(end - 5, end + 5);
         f.report(report(B3, end + 5, end - 5));
     }
-    assert_eq!(
-        f.leader.flush_mode(),
-        FlushMode::Fsync,
-        "acked-means-replicated"
-    );
+    assert_eq!(f.leader.flush_mode(), FlushMode::Fsync);
 }
 
 #[test]
@@ -233,7 +229,7 @@ fn a_stalled_follower_is_removed_only_above_min_isr() {
     };
     let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     f.log(1, 1);
-    assert_eq!(proposed(&f.report(stalled)), None, "slow-nodes-demoted");
+    assert_eq!(proposed(&f.report(stalled)), None);
     let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2, B3]);
     f.log(1, 1);
     assert_eq!(proposed(&f.report(stalled)), Some(vec![ME, B3]));
@@ -248,7 +244,7 @@ fn new_settings_apply_only_with_the_next_assignment() {
         min_insync_replicas: 1,
         ..settings(FlushMode::Fsync)
     });
-    assert_eq!(f.leader.high_watermark(), o(0), "epoch-fencing");
+    assert_eq!(f.leader.high_watermark(), o(0));
     let known = assignment(1, &[ME]);
     f.run(|leader, now, effects| leader.on_assignment(now, &known, effects));
     assert_eq!(f.leader.high_watermark(), o(10));
@@ -272,8 +268,7 @@ fn a_proposed_member_stays_in_the_maximal_isr_until_the_proposal_is_resolved() {
     f.report(report(B2, 10, 10));
     assert_eq!(
         proposed(&f.report(report(B3, 10, 10))),
-        Some(vec![ME, B2, B3]),
-        "isr-completeness"
+        Some(vec![ME, B2, B3])
     );
     f.log(20, 20);
     f.report(report(B2, 20, 20));
@@ -400,7 +395,7 @@ fn a_follower_joins_only_under_its_registered_broker_epoch() {
         .leader
         .clone()
         .on_report(MonotonicMs(0), other_epoch, &mut Vec::new());
-    assert_eq!(late, Err(ReportRejected::WrongEpoch), "epoch-fencing");
+    assert_eq!(late, Err(ReportRejected::WrongEpoch));
 }
 
 /// Returns the report of a caught-up follower with the given log start offset.

@@ -13,7 +13,14 @@ use ottla_storage::DiskSpace;
 use ottla_types::PartitionId;
 
 use super::REQUEST_TIMEOUT;
-use crate::{config::BrokerConfig, disk::{Disks, choice::{is_cordoned, pick_weighted}}, handle::Shared};
+use crate::{
+    config::BrokerConfig,
+    disk::{
+        Disks,
+        choice::{is_cordoned, pick_weighted},
+    },
+    handle::Shared,
+};
 
 /// A disk above `ottla.balancer.disk.percent.max` still takes a small replica, if this many times
 /// the replica's size stays free.

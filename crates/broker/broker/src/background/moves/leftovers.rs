@@ -12,7 +12,10 @@ use tracing::warn;
 use ottla_storage::LogCopy;
 use ottla_types::PartitionId;
 
-use crate::{disk::{Disks, choice::Move}, handle::Shared};
+use crate::{
+    disk::{Disks, choice::Move},
+    handle::Shared,
+};
 
 pub(super) struct Leftover {
     copy: LogCopy,

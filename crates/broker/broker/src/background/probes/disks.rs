@@ -12,7 +12,12 @@ use tracing::{info, warn};
 use ottla_metadata::Demotion;
 use ottla_types::{EventKind, Severity};
 
-use crate::{disk::{Disk, PROBE_INTERVAL_MS}, background::disk_faults::on_disk_changed, handle::Shared, mailbox::Input};
+use crate::{
+    background::disk_faults::on_disk_changed,
+    disk::{Disk, PROBE_INTERVAL_MS},
+    handle::Shared,
+    mailbox::Input,
+};
 
 /// How often per probe interval the disk is checked for a stall or a demotion.
 const CHECKS_PER_PROBE: u64 = 2;

@@ -11,7 +11,10 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use ottla_metadata::{BrokerRecord, Image, detector::Gauge};
 use ottla_types::{BrokerEpoch, BrokerId};
 
-use crate::{handle::Shared, replication::replica_fetcher::{Fetchers, ping::Pinger}};
+use crate::{
+    handle::Shared,
+    replication::replica_fetcher::{Fetchers, ping::Pinger},
+};
 
 /// The minimum interval between pings. If the peer pauses for longer than this, some ping arrives
 /// during the pause and measures the rest of it.

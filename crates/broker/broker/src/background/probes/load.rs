@@ -8,7 +8,11 @@ use rustix::time::{ClockId, clock_gettime};
 use ottla_metadata::detector::{DiskLoad, NodeLoad, Reading, Work};
 use ottla_types::MonotonicMs;
 
-use crate::{runtime::clock::Clock, disk::{Disk, PROBE_INTERVAL_MS}, handle::Shared};
+use crate::{
+    disk::{Disk, PROBE_INTERVAL_MS},
+    handle::Shared,
+    runtime::clock::Clock,
+};
 
 /// The number of samples over which a rate is averaged. It matches the number of slow probes that
 /// lead to a demotion, so that load from before a fault cannot explain the slowness.

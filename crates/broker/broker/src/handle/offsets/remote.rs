@@ -6,7 +6,11 @@ use ottla_bucket::RemoteChunk;
 use ottla_records::{BatchHeader, batches, first_record_since};
 use ottla_types::{Offset, PartitionId};
 
-use crate::{api::{FoundOffset, ListOffsetsError, OffsetQuery}, handle::BrokerHandle, published::view::View};
+use crate::{
+    api::{FoundOffset, ListOffsetsError, OffsetQuery},
+    handle::BrokerHandle,
+    published::view::View,
+};
 
 /// The decompression limit per batch, as in a local search (guarantee `bounded-resources`).
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;

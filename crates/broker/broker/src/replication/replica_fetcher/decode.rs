@@ -10,7 +10,10 @@ use ottla_rpc::{block::Entry, convert, replication::Frame};
 use ottla_storage::CleanerMarks;
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
-use crate::{send_queue::{CreditGuard, SendQueue}, mailbox::{FrameInput, FrameRecords}};
+use crate::{
+    mailbox::{FrameInput, FrameRecords},
+    send_queue::{CreditGuard, SendQueue},
+};
 
 /// Converts a frame that arrived on the stream whose send queue is `out`. If the frame is
 /// malformed, returns `None` and gives its flow-control credit back to the leader.

@@ -26,7 +26,7 @@ pub struct Ping {
     pub reply: oneshot::Sender<()>,
 }
 
-/// The pings to one broker.
+/// Sends pings to one other broker, over a stream that it reopens after a failure.
 pub(crate) struct Pinger {
     peer: BrokerId,
     sent: u64,

@@ -8,7 +8,15 @@ use parking_lot::Mutex;
 use ottla_budget::Tenant;
 use ottla_types::PartitionId;
 
-use crate::{runtime::clock::Clock, disk::Disk, partition::Now, shard::{deleting::Removal, opening::{Opened, Opening, create_together}}};
+use crate::{
+    disk::Disk,
+    partition::Now,
+    runtime::clock::Clock,
+    shard::{
+        deleting::Removal,
+        opening::{Opened, Opening, create_together},
+    },
+};
 
 /// Maximum number of directories in one step. They are handled concurrently, because each needs
 /// several fsyncs.
@@ -64,7 +72,8 @@ impl Job {
         std::mem::take(&mut self.changes)
     }
 
-    /// Blocks on disk I/O. Returns whether there is more to do.
+    /// Removes or opens the next few directories, blocking on disk I/O. Returns whether any are
+    /// left.
     fn step(&mut self) -> bool {
         let log_dir = Arc::clone(&self.disk.log_dir);
         let pool = &self.disk.directory_pool;
