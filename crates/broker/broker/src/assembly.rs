@@ -1,12 +1,15 @@
 //! Builds a broker's components, shards and background tasks without running any of them.
 //!
-//! Production (`lifecycle.rs`) runs them on threads and tokio. The simulator (`driven.rs`) steps the
-//! same shards and polls the same futures. To add a background loop to both, list it in
+//! Production (`production.rs`) runs them on threads and tokio. The simulator (`driven.rs`) steps
+//! the same shards and polls the same futures. To add a background loop to both, list it in
 //! [`Parts::background_tasks`].
 
+pub(crate) mod controller_host;
 mod log_dirs;
+pub(crate) mod recovery;
 mod shutdown;
 mod startup;
+mod used_counters;
 
 use std::sync::{Arc, atomic::AtomicU8};
 
@@ -16,34 +19,23 @@ use tokio::{runtime::Handle, sync::Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use ottla_budget::Budget;
-use ottla_storage::LogDirError;
+use ottla_storage::{LogDir, LogDirError, OpenedDir};
 use ottla_tasks::{Task, TaskGroup};
 use ottla_types::PartitionId;
 
 use crate::{
     api::BrokerState,
-    bypass::Bypass,
-    cleaner::Cleaner,
-    clock::Clock,
-    config::BrokerConfig,
-    controller_host::new_controller_client,
-    disk::{Disk, DiskPools, Disks},
-    disk_faults,
-    env::{Env, Peers},
-    gauges::Gauges,
-    handle::{BrokerHandle, Shared},
-    journal,
+    assembly::{controller_host::new_controller_client, recovery::Recovered},
+    background::{disk_faults, maintenance, moves, probes, scrubber, soft_deleted},
+    config::{BrokerConfig, settings::Settings},
+    disk::{Disk, DiskPools, Disks, cleaner::Cleaner, journal},
+    handle::{BrokerHandle, Shared, bypass::Bypass, gauges::Gauges},
     mailbox::{Mailbox, Router},
-    maintenance, moves, probes,
-    recovery::Recovered,
-    replica_fetcher::Fetchers,
-    replica_stream::FollowerStreams,
-    scrub_status::Scrubbing,
-    scrubber,
-    settings::Settings,
+    partition::env::{Env, Peers},
+    published::scrub_status::Scrubbing,
+    replication::{replica_fetcher::Fetchers, replica_stream::FollowerStreams},
+    runtime::{clock::Clock, worker_pool::WorkerPool},
     shard::{Shard, Siblings},
-    soft_deleted,
-    worker_pool::WorkerPool,
 };
 
 /// Why a broker could not open its log directories or start its threads.
@@ -64,7 +56,7 @@ pub enum StartError {
 /// The clock and executors of a broker: the only inputs that differ in the simulator.
 pub(crate) struct Platform {
     pub(crate) clock: Clock,
-    /// For each log directory.
+    /// The thread pools of each log directory.
     pub(crate) disk_pools: Vec<DiskPools>,
     pub(crate) io_pool: Arc<WorkerPool>,
     pub(crate) cache_pool: Arc<WorkerPool>,
@@ -84,6 +76,26 @@ pub(crate) struct Parts {
     pub(crate) tasks: TaskGroup,
 }
 
+/// Combines each opened log directory with its thread pools.
+fn new_disks(
+    config: &BrokerConfig,
+    log_dirs: Vec<(LogDir, OpenedDir)>,
+    pools: Vec<DiskPools>,
+    router: &Arc<Router>,
+) -> Disks {
+    // The operations that can be in flight on a disk, and are tracked to detect a stall: one per
+    // flush thread, and for each shard its overlapping journal syncs plus one probe.
+    let flush_slots =
+        config.server.threads.flush_threads + (crate::shard::SYNCS_MAX + 1) * config.shard_count();
+    let mut disks = Vec::new();
+    for (number, ((log_dir, opened), pools)) in log_dirs.into_iter().zip(pools).enumerate() {
+        let router = Arc::clone(router);
+        let disk = Disk::new(number, log_dir, opened, pools, router, flush_slots, config);
+        disks.push(Arc::new(disk));
+    }
+    disks
+}
+
 impl Parts {
     /// Opens the log directories and connects the broker's components. Blocks on disk I/O.
     pub(crate) fn open(
@@ -96,23 +108,7 @@ impl Parts {
         let tasks = TaskGroup::new(&config.supervisor, CancellationToken::new());
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
         let router = Arc::new(Router::new(config.shard_count(), log_dirs.len(), &mailbox));
-        // Each shard of a disk can have its syncs and a probe in flight.
-        let flush_threads = config.server.threads.flush_threads
-            + (crate::shard::SYNCS_MAX + 1) * config.shard_count();
-        let disks = log_dirs.into_iter().zip(platform.disk_pools).enumerate();
-        let disks = disks.map(|(number, ((log_dir, opened), pools))| {
-            let router = Arc::clone(&router);
-            Arc::new(Disk::new(
-                number,
-                log_dir,
-                opened,
-                pools,
-                router,
-                flush_threads,
-                &config,
-            ))
-        });
-        let disks: Arc<Disks> = Arc::new(disks.collect());
+        let disks = Arc::new(new_disks(&config, log_dirs, platform.disk_pools, &router));
         let unfinished_moves = log_dirs::prepare(&disks);
         let gauges = Arc::new(Gauges::new(config.shard_count()));
         let controller_client = new_controller_client(
@@ -252,7 +248,7 @@ impl Parts {
         });
         let startup = Arc::clone(self).start_up(recovery);
         let mut tasks = vec![Task::vital_until_done("startup", startup)];
-        // Most tasks of a disk end when it fails.
+        // Most of a disk's tasks return when the disk fails, so their end is not an error.
         for disk in self.disks.iter() {
             let disk = || Arc::clone(disk);
             let clock = self.shared.clock.clone();
@@ -286,7 +282,10 @@ impl Parts {
             tasks.push(Task::vital_until_done("deleted_topics", soft_deleted));
         }
         let broker = crate::handle::BrokerHandle { shared: shared() };
-        tasks.push(Task::vital("stray_expiry", crate::strays::expire(broker)));
+        tasks.push(Task::vital(
+            "stray_expiry",
+            crate::background::strays::expire(broker),
+        ));
         tasks.push(Task::vital("scrubber", scrubber::run(shared())));
         let disk_faults = disk_faults::run(shared(), disks());
         tasks.push(Task::vital_until_done("disk_faults", disk_faults));

@@ -1,4 +1,21 @@
 //! [`BrokerHandle`], the broker's API for the other components in the process.
+//!
+//! Its methods run on the caller's task. They read the published state, or post a message to a
+//! shard and wait for the result. Most submodules add the methods for one subject.
+
+mod admission;
+pub(crate) mod bypass;
+pub(crate) mod cluster_jobs;
+pub(crate) mod confirm;
+mod degradations;
+mod deletions;
+pub(crate) mod gauges;
+pub(crate) mod log_dirs;
+mod offsets;
+pub(crate) mod produce_future;
+pub(crate) mod remote;
+pub(crate) mod statistics;
+mod whole_log;
 
 use std::{
     sync::{
@@ -23,28 +40,30 @@ use ottla_storage::LogReader;
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerEpoch, ProducerId};
 
 use crate::{
-    admission::Admission,
     api::{
         Acks, BrokerState, ListOffsetsError, NotServed, ProduceEntry, ReplicaRole, ReplicaStatus,
+        append_condition::VerificationGuard,
     },
-    append_condition::VerificationGuard,
-    bypass::Bypass,
-    cleaner::Cleaner,
-    clock::Clock,
-    config::BrokerConfig,
-    disk::{Disk, Disks},
-    disk_choice::DiskChoice,
-    mailbox::{Input, Router},
-    metrics::{BrokerMetrics, MetricsSnapshot},
-    produce_future::ProduceFuture,
-    rejected::{BatchSequence, BatchTarget},
-    replica_fetcher::Fetchers,
-    scrub_status::{DamagedReplica, ScrubStatus, Scrubbing},
-    settings::{Settings, TopicSettings},
-    view::{PartitionRegistry, View},
-    worker_pool::WorkerPool,
+    config::{
+        BrokerConfig,
+        settings::{Settings, TopicSettings},
+    },
+    disk::{Disk, Disks, choice::DiskChoice, cleaner::Cleaner},
+    handle::{admission::Admission, bypass::Bypass, produce_future::ProduceFuture},
+    mailbox::{
+        Input, Router,
+        rejected::{BatchSequence, BatchTarget},
+    },
+    published::{
+        metrics::{BrokerMetrics, MetricsSnapshot},
+        scrub_status::{DamagedReplica, ScrubStatus, Scrubbing},
+        view::{PartitionRegistry, View},
+    },
+    replication::replica_fetcher::Fetchers,
+    runtime::{clock::Clock, worker_pool::WorkerPool},
 };
 
+/// The state that all [`BrokerHandle`]s and background tasks of one broker share.
 pub(crate) struct Shared {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) clock: Clock,
@@ -78,8 +97,8 @@ pub(crate) struct Shared {
     pub(crate) start_error: OnceLock<String>,
     pub(crate) producer_ids: tokio::sync::Mutex<ProducerIdBlock>,
     pub(crate) scrubbing: Scrubbing,
-    pub(crate) gauges: Arc<crate::gauges::Gauges>,
-    pub(crate) replica_errors: Arc<crate::replica_errors::ReplicaErrors>,
+    pub(crate) gauges: Arc<crate::handle::gauges::Gauges>,
+    pub(crate) replica_errors: Arc<crate::published::replica_errors::ReplicaErrors>,
 }
 
 impl Shared {
@@ -192,7 +211,8 @@ impl BrokerHandle {
                 .any_disk(|disk| !disk.log_dir.failed() && !disk.space.stalled())
     }
 
-    /// Returns what this broker measures of its disks, its shards and its links to the other brokers.
+    /// Returns the measured latencies of this broker's disks, shards and network links to the other
+    /// brokers.
     pub fn probes(&self) -> ottla_metadata::detector::Probes {
         self.shared.controller_client.probes()
     }
@@ -202,12 +222,14 @@ impl BrokerHandle {
         &self.shared.config.supervisor
     }
 
-    /// Returns why [`BrokerHandle::image`] may be out of date, if it may be.
+    /// Returns why and for how long [`BrokerHandle::image`] may be out of date, or `None` if it is
+    /// current.
     pub fn staleness(&self) -> Option<crate::Staleness> {
         self.shared.controller_client.staleness()
     }
 
-    /// Changes whenever a partition leader is fenced without having closed its connections.
+    /// Returns a receiver of the partition leaders that were fenced without closing their
+    /// connections, as after a freeze or a network partition.
     pub fn silent_leaders(&self) -> watch::Receiver<Arc<Vec<crate::SilentLeader>>> {
         self.shared.controller_client.silent_leaders()
     }
@@ -235,8 +257,8 @@ impl BrokerHandle {
         NotServed::not_hosted(&self.image(), id)
     }
 
-    /// Returns `error`, or [`NotServed`] if the replica was deleted or reassigned during the request.
-    /// A removed replica has no log, which must not be reported as a storage error.
+    /// Returns `error`, or [`NotServed`] if the replica was deleted or reassigned during the
+    /// request. A removed replica has no log, which must not be reported as a storage error.
     pub(crate) fn unless_removed<E: From<NotServed>>(&self, id: PartitionId, error: E) -> E {
         match self.image().partition(id) {
             Some(record) if record.replicas().contains(&self.broker_id()) => error,
@@ -254,7 +276,7 @@ impl BrokerHandle {
         self.view_as_leader(id, current_leader_epoch, ListOffsetsError::Storage)
     }
 
-    /// Like [`BrokerHandle::leader_view`], with the error of another operation for a log that has `failed`.
+    /// Like [`BrokerHandle::leader_view`], but returns the error `failed` if the log has failed.
     pub(crate) fn view_as_leader<E: From<NotServed>>(
         &self,
         id: PartitionId,
@@ -279,9 +301,9 @@ impl BrokerHandle {
             && self.shared.bypass.check(id).is_ok()
     }
 
-    /// Records a batch that the caller rejected with a retriable error, so that the producer's later
-    /// batches cannot overtake it (guarantee `idempotent-writes`). Call this before passing those
-    /// batches to `produce`.
+    /// Records a batch that the caller rejected with a retriable error, so that the producer's
+    /// later batches cannot overtake it (guarantee `idempotent-writes`). Call this before passing
+    /// those batches to `produce`.
     pub fn record_rejected(&self, target: &BatchTarget, header: &BatchHeader) {
         let Some(batch) = BatchSequence::new(header) else {
             return;
@@ -388,8 +410,8 @@ impl BrokerHandle {
     /// Fails if a new id block is needed and no controller allocates one in time.
     pub async fn next_producer_id(&self) -> Result<ProducerId, ControllerError> {
         let mut block = self.shared.producer_ids.lock().await;
-        // A Kafka cluster that is mirrored may have issued the same low ids (guarantee
-        // `ids-never-reused`).
+        // Once the cluster allocates ids above 2^32, discard a block of lower ids: a mirrored Kafka
+        // cluster may have issued the same ids (guarantee `ids-never-reused`).
         let is_low = block.next >> 32 == 0 && self.image().next_producer_id.get() >> 32 > 0;
         if block.next >= block.end || is_low {
             let (next, end) = self.allocate_producer_ids().await?;

@@ -24,13 +24,16 @@ mod context;
 mod copy;
 mod damage;
 mod divergence;
+pub(crate) mod env;
 mod flush;
+mod flush_task;
 mod follow;
 mod idle;
 mod inherit;
 mod lead;
 mod life_cycle;
 mod log;
+pub(crate) mod log_limits;
 mod log_start;
 mod maintenance;
 mod metadata;
@@ -40,6 +43,7 @@ mod publish;
 mod read_replica;
 mod remote;
 mod retention;
+mod role_log;
 mod session;
 mod strays;
 mod transactions;
@@ -56,8 +60,12 @@ use ottla_storage::PartitionMarks;
 use ottla_types::{MonotonicMs, StrayKind, WallClockMs};
 
 use crate::{
-    disk::Disk, env::Env, mailbox::RecoveredLog, metrics::TopicMetrics, settings::TopicSettings,
-    throttle, view::PartitionHandle,
+    config::settings::TopicSettings,
+    disk::Disk,
+    mailbox::RecoveredLog,
+    partition::env::Env,
+    published::{metrics::TopicMetrics, view::PartitionHandle},
+    replication::throttle,
 };
 
 use cleaning::Cleaning;
@@ -80,8 +88,8 @@ use transactions::Transactions;
 #[derive(Clone, Copy)]
 pub(crate) struct Now {
     pub(crate) at: MonotonicMs,
-    /// The time for timestamps. Nothing may be deleted by it: see
-    /// [`ottla_controller_client::Link::time`].
+    /// The wall-clock time for record timestamps. It may be wrong, so retention must not use it:
+    /// see [`ottla_controller_client::ControllerClient::time`].
     pub(crate) wall: WallClockMs,
 }
 
@@ -271,9 +279,10 @@ impl Partition {
         }
     }
 
-    /// Finishes a shard round: starts a flush, and then does [`Partition::announce_changes`].
+    /// Finishes a shard round: starts a flush if one is needed, then calls
+    /// [`Partition::announce_changes`]. Returns the deadline of the next retry, if any.
     pub(crate) fn finish_round(&mut self, env: &Env, now: Now) -> Option<MonotonicMs> {
-        self.start_flush_in_mode_ack(env);
+        self.start_flush_if_fsync(env);
         self.announce_changes(env, now)
     }
 
@@ -311,7 +320,8 @@ impl Partition {
         deadline
     }
 
-    /// Updates this follower's offer to serve consumers, or this leader's list of offers.
+    /// On a follower, updates whether it offers to serve consumers (KIP-392). On a leader, updates
+    /// the list of followers that offer to.
     fn refresh_offers(&mut self, env: &Env) {
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
         let is_healthy = !self.damage.is_known() && !self.follower.was_demoted();

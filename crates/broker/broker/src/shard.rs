@@ -1,9 +1,9 @@
 //! A shard: an event loop that exclusively owns a set of partitions.
 //!
 //! Each round drains the whole mailbox, so that many small appends share one write and one flush.
-//! Partition state needs no locks. Reads, flushes and changes of directories run on thread pools, and
-//! the shard blocks only for its mailbox and for writes. With several disks, a shard writes to only one
-//! of them (`handover.rs`).
+//! Partition state needs no locks. Reads, flushes and changes of directories run on thread pools,
+//! and the shard blocks only for its mailbox and for writes. With several disks, a shard writes to
+//! only one of them (`handover.rs`).
 
 mod assignment;
 mod cleaning;
@@ -37,13 +37,14 @@ use ottla_types::{MonotonicMs, PartitionId};
 
 use crate::{
     api::{NotServed, ProduceError},
+    config::settings::Settings,
     disk::{Disk, Disks},
-    env::Env,
-    mailbox::{Batch, FrameInput, Input, Member, NextTimer, QueuedAcks, SubscribeInput},
-    partition::{Now, Partition, SubscribeOutcome},
-    rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
-    settings::Settings,
-    view::{PartitionHandle, PartitionRegistry},
+    mailbox::{
+        Batch, FrameInput, Input, Member, NextTimer, QueuedAcks, SubscribeInput,
+        rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
+    },
+    partition::{Now, Partition, SubscribeOutcome, env::Env},
+    published::view::{PartitionHandle, PartitionRegistry},
 };
 
 pub(crate) use end::End;
@@ -54,18 +55,20 @@ pub(crate) use overlap::SYNCS_MAX;
 /// Interval between timer ticks for active partitions.
 const TICK_MS: u64 = 200;
 /// How long a subscription waits for the leader's metadata to catch up with the follower's.
-const PARK_MS: u64 = 1_000;
+const SUBSCRIPTION_WAIT_MS: u64 = 1_000;
 /// Maximum number of subscriptions waiting for metadata. Further ones are rejected.
-const PARKED_MAX: usize = 65_536;
+const WAITING_SUBSCRIPTIONS_MAX: usize = 65_536;
 
-/// Where the directory of a log that is not open is, or would be.
+/// The topic name and disk that locate the directory of a log that is not open. The directory may
+/// not exist.
 #[derive(Clone)]
 struct Location {
     topic: Arc<str>,
     disk: Arc<Disk>,
 }
 
-/// The partitions that have received input in this round, and must publish their changes at its end.
+/// The partitions that have received input in this round, and must publish their changes at its
+/// end.
 #[derive(Default)]
 struct Touched(Vec<PartitionId>);
 
@@ -77,7 +80,8 @@ impl Touched {
     }
 }
 
-/// The owner of a set of partitions. [`Slots`] has the state of each.
+/// An event loop that exclusively owns a set of partitions. `slots` holds the state of each
+/// partition.
 pub(crate) struct Shard {
     number: usize,
     siblings: Arc<Siblings>,
@@ -91,7 +95,7 @@ pub(crate) struct Shard {
     slots: Slots<Box<Partition>, Location, deleting::Closed>,
     touched: Touched,
     journals: journals::Journals,
-    parked: Vec<(SubscribeInput, MonotonicMs)>,
+    waiting_subscriptions: Vec<(SubscribeInput, MonotonicMs)>,
     image: Arc<Image>,
     /// The settings as of `image`.
     settings: Arc<Settings>,
@@ -132,7 +136,7 @@ impl Shard {
             journals: journals::Journals::new(disks.len()),
             directories: directories::Directories::default(),
             disks,
-            parked: Vec::new(),
+            waiting_subscriptions: Vec::new(),
             image: Arc::clone(&settings.image),
             settings,
             unclaimed: UnclaimedBatches::default(),
@@ -150,7 +154,8 @@ impl Shard {
         if end.is_some() {
             return end;
         }
-        // The followers can write while this round ends.
+        // Send the new batches now, so that the followers write them while this shard finishes the
+        // round.
         self.env.outgoing.send(&self.env.peers.fetchers);
         if now.at >= self.next_tick {
             self.tick(now);
@@ -162,8 +167,8 @@ impl Shard {
         None
     }
 
-    /// Runs a round for acknowledgements alone. It makes no call to the disk, which the simulator
-    /// checks, so a network thread may run it (ADR 69).
+    /// Runs a round that handles only follower acknowledgements. Such a round does no disk I/O,
+    /// which the simulator checks, so a network thread may run it (ADR 69).
     pub(crate) fn count_acks(&mut self, acks: QueuedAcks) -> NextTimer {
         let now = self.now();
         let next_tick = self.next_tick;
@@ -195,8 +200,9 @@ impl Shard {
     fn round(&mut self, now: Now, mut batch: Batch) -> Option<End> {
         self.postpone_frames(now, &mut batch.inputs);
         if self.member != Member::Home {
-            // If this round hangs, the other disks need the credit (guarantee
-            // `disk-failure-isolation`).
+            // Return the frames' flow-control credit before writing them. The stream is shared with
+            // the shards of other disks, which would run out of credit if this disk hangs
+            // (guarantee `disk-failure-isolation`).
             batch.inputs.iter_mut().for_each(Input::release_credit);
         }
         for input in batch.inputs {
@@ -278,7 +284,8 @@ impl Shard {
         });
     }
 
-    /// Calls `handle` on all partitions, and marks those for which it returns true as touched.
+    /// Calls `handle` on all hosted partitions, and marks for end-of-round processing each
+    /// partition for which it returns true.
     fn offer_to_all(&mut self, mut handle: impl FnMut(&mut Partition, &Env) -> bool) {
         for (id, partition) in self.slots.all_hosted_mut() {
             self.env.mailbox.count_visit();
@@ -312,25 +319,37 @@ impl Shard {
                 id,
                 follower,
                 subscription,
-            } => self.with(id, |p, _| p.on_unsubscribe(follower, subscription)),
-            Input::StreamClosed { follower, lane } => {
-                self.parked.retain(|(input, _)| input.lane.number() != lane);
-                self.offer_to_all(|p, env| p.on_stream_closed(env, now, follower, lane));
-            }
-            Input::Credit { id, follower } => self.with(id, |p, env| p.on_credit(env, follower)),
-            Input::ChunkRead(read) => self.with(read.id, |p, env| p.on_chunk_read(env, read)),
-            Input::StreamUp { leader } => self.offer_to_all(|p, env| {
-                p.on_stream_up(env, now, leader);
-                p.follows(leader)
+            } => self.with(id, |partition, _| {
+                partition.on_unsubscribe(follower, subscription)
             }),
-            Input::StreamDown { leader } => self.offer_to_all(|p, _| {
-                p.on_stream_down(leader);
-                p.follows(leader)
-            }),
-            Input::FramesLost => self.with_all(|p, env| p.on_frames_lost(env, now)),
-            Input::Flushed { id, done, micros } => {
-                self.with(id, |p, env| p.on_flushed(env, now, *done, micros))
+            Input::StreamClosed {
+                follower,
+                stream_number,
+            } => {
+                self.waiting_subscriptions
+                    .retain(|(input, _)| input.stream.number() != stream_number);
+                self.offer_to_all(|partition, env| {
+                    partition.on_stream_closed(env, now, follower, stream_number)
+                });
             }
+            Input::Credit { id, follower } => {
+                self.with(id, |partition, env| partition.on_credit(env, follower))
+            }
+            Input::ChunkRead(read) => {
+                self.with(read.id, |partition, env| partition.on_chunk_read(env, read))
+            }
+            Input::StreamUp { leader } => self.offer_to_all(|partition, env| {
+                partition.on_stream_up(env, now, leader);
+                partition.follows(leader)
+            }),
+            Input::StreamDown { leader } => self.offer_to_all(|partition, _| {
+                partition.on_stream_down(leader);
+                partition.follows(leader)
+            }),
+            Input::FramesLost => self.with_all(|partition, env| partition.on_frames_lost(env, now)),
+            Input::Flushed { id, done, micros } => self.with(id, |partition, env| {
+                partition.on_flushed(env, now, *done, micros)
+            }),
             Input::Journaled {
                 disk,
                 done,
@@ -340,49 +359,53 @@ impl Shard {
                 self.journals.on_synced(disk, overlapped, micros);
                 for (id, done) in done {
                     if self.member == Member::Home || self.slots.hosted(id).is_some() {
-                        self.with(id, |p, env| p.on_committed(env, now, &done, micros));
+                        self.with(id, |partition, env| {
+                            partition.on_committed(env, now, &done, micros)
+                        });
                     } else {
-                        self.handle(now, Input::Committed { id, done, micros });
+                        self.handle(now, Input::PartitionJournaled { id, done, micros });
                     }
                 }
             }
-            Input::Committed { id, done, micros } => {
-                self.with(id, |p, env| p.on_committed(env, now, &done, micros))
-            }
+            Input::PartitionJournaled { id, done, micros } => self.with(id, |partition, env| {
+                partition.on_committed(env, now, &done, micros)
+            }),
             Input::IsrResponse {
                 id,
                 proposal,
                 response,
-            } => self.with(id, |p, env| {
-                p.on_isr_response(env, now, &proposal, &response);
+            } => self.with(id, |partition, env| {
+                partition.on_isr_response(env, now, &proposal, &response);
             }),
             Input::Confirm {
                 id,
                 leader_epoch,
                 reply,
-            } => self.with(id, |p, _| {
-                p.on_confirm(leader_epoch, reply);
+            } => self.with(id, |partition, _| {
+                partition.on_confirm(leader_epoch, reply);
             }),
-            Input::DeleteRecords(input) => self.with(input.id, |p, env| {
-                p.on_delete_records(env, now, input);
+            Input::DeleteRecords(input) => self.with(input.id, |partition, env| {
+                partition.on_delete_records(env, now, input);
             }),
-            Input::Download(id, step, reply) => self.with(id, |p, env| {
-                let _ = reply.send(p.on_download(env, now, step));
+            Input::Download(id, step, reply) => self.with(id, |partition, env| {
+                let _ = reply.send(partition.on_download(env, now, step));
             }),
             Input::LogStartsPersisted(all) => {
                 for done in all {
-                    self.with(done.id, |p, _| p.on_log_start_persisted(&done));
+                    self.with(done.id, |partition, _| {
+                        partition.on_log_start_persisted(&done)
+                    });
                 }
             }
             Input::DescribeProducers { id, reply } => {
-                if let Some(p) = self.slots.hosted(id) {
-                    let _ = reply.send(p.log().producers());
+                if let Some(partition) = self.slots.hosted(id) {
+                    let _ = reply.send(partition.log().producers());
                 }
             }
             Input::DirectoriesChanged { first } => self.on_directories_changed(now, first),
             Input::CleanAdmitted(id) => self.on_clean_admitted(now, id),
             Input::CleanStep(running, step) => self.on_clean_step(now, running, step),
-            Input::SpaceChanged => self.with_all(|p, env| p.on_tick(env, now)),
+            Input::SpaceChanged => self.with_all(|partition, env| partition.on_tick(env, now)),
             Input::DirectoryFailed { disk } => self.on_disk_failed(disk),
             Input::Switch(switch) => self.on_switch(now, *switch),
             Input::Arrived(ids) => self.on_arrived(now, ids),
@@ -405,30 +428,30 @@ impl Shard {
             self.touched.add(input.id, partition);
             partition.on_subscribe(&self.env, now, &input)
         });
-        if outcome.is_some_and(|outcome| outcome != SubscribeOutcome::Park) {
+        if outcome.is_some_and(|outcome| outcome != SubscribeOutcome::AwaitMetadata) {
             return;
         }
-        let until = until.unwrap_or(now.at.plus_ms(PARK_MS));
-        if now.at >= until || self.parked.len() >= PARKED_MAX {
-            self.reject_parked(&input);
+        let until = until.unwrap_or(now.at.plus_ms(SUBSCRIPTION_WAIT_MS));
+        if now.at >= until || self.waiting_subscriptions.len() >= WAITING_SUBSCRIPTIONS_MAX {
+            self.reject_waiting_subscription(&input);
         } else {
-            self.parked.push((input, until));
+            self.waiting_subscriptions.push((input, until));
             self.next_tick = self.next_tick.min(until);
         }
     }
 
-    fn reject_parked(&self, input: &SubscribeInput) {
+    fn reject_waiting_subscription(&self, input: &SubscribeInput) {
         if let Some(partition) = self.slots.hosted(input.id) {
-            partition.reject_parked(&self.env, input);
+            partition.reject_waiting_subscription(&self.env, input);
         } else {
             input
-                .lane
+                .stream
                 .push_unknown(input.id, input.report.leader_epoch, input.subscription);
         }
     }
 
-    fn retry_parked(&mut self, now: Now) {
-        for (input, until) in std::mem::take(&mut self.parked) {
+    fn retry_waiting_subscriptions(&mut self, now: Now) {
+        for (input, until) in std::mem::take(&mut self.waiting_subscriptions) {
             self.on_subscribe(now, input, Some(until));
         }
     }
@@ -461,12 +484,17 @@ impl Shard {
             self.assign(now, &image, &Vec::from_iter(due), true);
         }
         self.publish_registry();
-        if self.parked.iter().any(|(_, until)| now.at >= *until) {
-            self.retry_parked(now);
+        if self
+            .waiting_subscriptions
+            .iter()
+            .any(|(_, until)| now.at >= *until)
+        {
+            self.retry_waiting_subscriptions(now);
         }
     }
 
-    /// Calls `finish` on each partition that had input, and sends what they have for other brokers.
+    /// Calls `finish` on each partition that had input in this round, then sends the queued
+    /// replication messages.
     fn finish_round(
         &mut self,
         now: Now,

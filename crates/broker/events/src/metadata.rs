@@ -12,12 +12,12 @@ use ottla_types::{BrokerId, PartitionIndex};
 
 use crate::{Event, Events, Kind, Severity, Subject, event::topic_bytes};
 
-/// The space in one event for the names of topics: about a hundred.
+/// Maximum bytes of topic names in one event, which is enough for about a hundred topics.
 const TOPICS_BYTES_MAX: usize = 6 << 10;
 
 /// One entry of the metadata log, with what the controller that sent it knows.
 pub struct Update<'a> {
-    /// The image without this entry.
+    /// The metadata image from before this entry was applied.
     pub before: &'a Image,
     pub index: u64,
     pub records: &'a [Record],
@@ -50,7 +50,8 @@ impl Events {
     /// Records the changes of brokers, the controller, leaders and ISRs in an update.
     pub fn record_update(&self, update: &Update<'_>) {
         let is_late = self.is_catching_up();
-        // Restored controllers use an index again, but under another activation.
+        // Include the activation, which identifies one controller's time as the active one, in the
+        // event id. Controllers that were restored from a backup reuse log indexes.
         let position = update.before.history.position(update.index);
         let activation = position.map_or(0, |at| at.activation.as_fields().0);
         for (number, mut event) in derive(update, is_late).into_iter().enumerate() {
@@ -71,7 +72,8 @@ fn derive(update: &Update<'_>, is_late: bool) -> Vec<Event> {
                 let message = format!("node {id} became the active controller");
                 let mut event = Event::of_node(Kind::Controller, Severity::Info, id, message);
                 if is_late {
-                    // The sender may be a successor of the controller that this entry activated.
+                    // This entry arrived late, so its sender may not be the controller whose
+                    // election it records.
                     event.message = format!("a controller was elected; node {id} is active now");
                 }
                 events.push(event);
@@ -124,28 +126,8 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
             None => add(Warning, "is down: the controller fenced it"),
         }
     }
-    let has_same_directories = old.directory_ids.len() == new.directory_ids.len()
-        && old
-            .directory_ids
-            .iter()
-            .all(|id| new.directory_ids.contains(id));
-    if !is_same_epoch && !has_same_directories {
-        let is_subset = |one: &BrokerRecord, other: &BrokerRecord| {
-            one.directory_ids
-                .iter()
-                .all(|id| other.directory_ids.contains(id))
-        };
-        let what = match (is_subset(old, new), is_subset(new, old)) {
-            (true, _) => "registered with an additional log directory",
-            (_, true) => "registered without one of its log directories",
-            _ => "registered with another log directory",
-        };
+    if !is_same_epoch && let Some(what) = directory_change(old, new) {
         add(Warning, what);
-    } else if !is_same_epoch && new.directory_epoch.stale {
-        add(
-            Warning,
-            "registered with an older copy of its log directory",
-        );
     }
     if !old.in_controlled_shutdown && new.in_controlled_shutdown {
         add(Info, "is shutting down");
@@ -180,6 +162,26 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
         changes.extend(demotion_changes(&old.demotions, &new.demotions));
     }
     changes
+}
+
+/// Describes how the log directories differ between two registrations of a broker, if they do.
+fn directory_change(old: &BrokerRecord, new: &BrokerRecord) -> Option<&'static str> {
+    let is_subset = |one: &BrokerRecord, other: &BrokerRecord| {
+        one.directory_ids
+            .iter()
+            .all(|id| other.directory_ids.contains(id))
+    };
+    let keeps_all = is_subset(old, new);
+    if keeps_all && old.directory_ids.len() == new.directory_ids.len() {
+        let is_stale = new.directory_epoch.stale;
+        is_stale.then_some("registered with an older copy of its log directory")
+    } else if keeps_all {
+        Some("registered with an additional log directory")
+    } else if is_subset(new, old) {
+        Some("registered without one of its log directories")
+    } else {
+        Some("registered with another log directory")
+    }
 }
 
 fn demotion_changes(old: &[Demotion], new: &[Demotion]) -> Vec<(Severity, String)> {
@@ -301,10 +303,16 @@ fn partition_event((change, affected): (Change, Affected<'_>)) -> Event {
         message,
         ..Event::default()
     };
-    // Owners take turns, so that the topics of one do not displace those of all others (guarantee
-    // `tenant-fairness`).
+    list_topics(&mut event, affected.topics);
+    event
+}
+
+/// Lists as many of the affected topics in `event` as fit, and counts the partitions of the rest.
+/// It takes the topics round-robin by owner, so that one owner's topics do not displace those of
+/// all other owners (guarantee `tenant-fairness`).
+fn list_topics(event: &mut Event, by_owner: BTreeMap<&str, BTreeMap<&str, (i32, i32)>>) {
     let mut topics = Vec::new();
-    for owned in affected.topics.into_values() {
+    for owned in by_owner.into_values() {
         let mut owner_bytes = 0;
         for (name, partitions) in owned {
             owner_bytes += topic_bytes(name);
@@ -322,7 +330,6 @@ fn partition_event((change, affected): (Change, Affected<'_>)) -> Event {
         }
     }
     event.partitions.sort_unstable();
-    event
 }
 
 #[cfg(test)]
@@ -332,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_demotion_is_recorded_with_its_evidence_and_so_is_its_end() {
+    fn a_demotion_is_recorded_with_its_evidence_and_its_end_is_recorded_too() {
         let slow = [Demotion {
             directory: None,
             cause: ottla_types::DemotionCause::SlowDisk,
@@ -351,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_failover_is_a_few_small_events_and_an_unclean_election_stands_out() {
+    fn a_large_failover_gives_a_few_small_events_and_an_unclean_election_its_own() {
         let state = |isr: &[i32], last_unclean_epoch| {
             ottla_metadata::StoredPartition {
                 replicas: [1, 2, 3].map(BrokerId).to_vec(),

@@ -1,23 +1,25 @@
-//! The share of a disk's time that background work may take while acknowledgements wait for that disk.
+//! Limits background work to a share of a disk's time while acknowledgements wait for that disk.
 //!
-//! Syncs after a roll, deletions and compaction all draw on it (ADR 61). Each stops doing so once it is
-//! overdue, so the budget spreads bursts and builds up no backlog. The directories of large topics draw on it too.
+//! The budget applies to syncs of rolled segments, deletions, compaction (ADR 61) and the
+//! directories of large topics. Syncs, deletions and compaction ignore it once they are overdue, so
+//! it spreads out bursts without building up a backlog.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-use crate::clock::Clock;
+use crate::runtime::clock::Clock;
 
-/// Background work gets one part in this many.
+/// Background work may use `1 / PARTS` of the disk's time.
 const PARTS: u64 = 4;
-/// For how long after a commit more of them are expected.
+/// How long background work stays limited after a sync that acknowledgements waited for.
 const ACTIVE_MICROS: u64 = 1_000_000;
-/// The longest pause, so that one stall of the disk does not cause a longer one.
+/// The longest pause of background work. Without it, a step that ran into a disk stall would pause
+/// the work for a multiple of that stall.
 const PAUSE_MICROS_MAX: u64 = 100_000;
 
-/// Times are those of [`Clock::micros`].
+/// The disk time that background work has used. All times are in microseconds of [`Clock::micros`].
 #[derive(Default)]
 pub(crate) struct Budget {
     limited_until: AtomicU64,
@@ -25,12 +27,14 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    pub(crate) fn on_commit(&self, now: u64) {
+    /// Records a sync that acknowledgements wait for, which limits background work for a while.
+    pub(crate) fn on_awaited_sync(&self, now: u64) {
         self.limited_until
             .store(now + ACTIVE_MICROS, Ordering::Relaxed);
     }
 
-    /// Returns whether more commits are expected.
+    /// Returns whether background work is limited, because acknowledgements recently waited for a
+    /// sync.
     pub(crate) fn is_limited(&self, now: u64) -> bool {
         now < self.limited_until.load(Ordering::Relaxed)
     }
@@ -50,8 +54,8 @@ impl Budget {
         Duration::from_micros(spend(before) - now)
     }
 
-    /// Charges a step that began at `begun`, and parks this thread for the pause. In the simulator a step
-    /// takes no time, and so has no pause.
+    /// Charges a step that began at `begun`, and parks this thread for the pause. In the simulator
+    /// a step takes no time, and so has no pause.
     pub(crate) fn pause_after(&self, clock: &Clock, begun: u64) {
         let now = clock.micros();
         if now > begun {
@@ -65,11 +69,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_background_work_together_gets_a_quarter_beside_commits() {
+    fn all_background_work_gets_a_quarter_of_the_disk_while_producers_wait_for_syncs() {
         let budget = Budget::default();
         let pause = |begun, now| budget.charge(begun, now).as_micros();
         assert_eq!(pause(0, 100), 0);
-        budget.on_commit(1_000);
+        budget.on_awaited_sync(1_000);
         assert_eq!([pause(1_000, 1_100), pause(1_000, 1_100)], [300, 700]);
         assert_eq!(pause(2_000, 900_000), 100_000);
         assert_eq!(pause(2_000_000, 2_000_100), 0);

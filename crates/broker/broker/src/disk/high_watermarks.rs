@@ -1,4 +1,5 @@
-//! Saves high watermarks in the background, soon after they move (ADR 63). No request waits for that.
+//! Saves high watermarks in the background, soon after they move (ADR 63). No request waits for
+//! that.
 
 use std::{
     sync::{Arc, Weak, atomic::Ordering::SeqCst},
@@ -11,7 +12,10 @@ use tracing::warn;
 
 use ottla_storage::LogDir;
 
-use crate::{clock::Clock, view::PartitionHandle, worker_pool::WorkerPool};
+use crate::{
+    published::view::PartitionHandle,
+    runtime::{clock::Clock, worker_pool::WorkerPool},
+};
 
 /// The pause after a write. It bounds both the rate of syncs and the age of the saved offsets.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -25,7 +29,8 @@ pub(crate) struct MovedHighWatermarks {
 }
 
 impl MovedHighWatermarks {
-    /// Notes that the replica has published a higher high watermark. Takes a lock only once per write.
+    /// Records that the replica has published a higher high watermark. Only the first call between
+    /// two writes takes a lock.
     #[inline]
     pub(crate) fn add(&self, replica: &Arc<PartitionHandle>) {
         if !replica.is_high_watermark_unsaved.swap(true, SeqCst) {
@@ -34,7 +39,7 @@ impl MovedHighWatermarks {
         }
     }
 
-    /// Saves the high watermarks to `log_dir` until that fails.
+    /// Keeps saving the advanced high watermarks to `log_dir`, until the log directory fails.
     pub(crate) async fn save(&self, log_dir: &Arc<LogDir>, pool: &WorkerPool, clock: &Clock) {
         while !log_dir.failed() {
             self.has_work.notified().await;

@@ -14,12 +14,12 @@ use ottla_types::{Offset, PartitionId};
 
 use crate::{
     mailbox::{Input, LogStartPersisted, Router},
-    worker_pool::WorkerPool,
+    runtime::worker_pool::WorkerPool,
 };
 
 #[derive(Default)]
 struct State {
-    /// Each partition's latest log start offset to persist, tagged to identify its log instance.
+    /// Each partition's latest log start offset to persist, with the generation of its log.
     pending: BTreeMap<PartitionId, (u64, Offset)>,
     writing: bool,
 }

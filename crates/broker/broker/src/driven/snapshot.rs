@@ -15,7 +15,7 @@ use crate::{
         FetchError, FetchPartition, FetchRequest, FetchedPartition, Isolation, Reader, ReplicaRole,
     },
     fetch::fetch_now,
-    view::PartitionHandle,
+    published::view::PartitionHandle,
 };
 
 /// The state of a local replica at one moment, for the simulator's checks.

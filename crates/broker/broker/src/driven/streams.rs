@@ -6,16 +6,16 @@ use ottla_rpc::replication::{FollowerMessage, LeaderMessage};
 use ottla_types::BrokerId;
 
 use super::{Call, DrivenBroker, Uplink};
-use crate::{lane::Lane, replica_stream::FollowerStreams};
+use crate::{replication::replica_stream::FollowerStreams, send_queue::FollowerStream};
 
 /// The leader's end of a replica stream. Dropping it closes the stream.
 pub struct Downlink {
     streams: Arc<FollowerStreams>,
-    lane: Arc<Lane>,
+    stream: Arc<FollowerStream>,
     kind: u32,
 }
 
-/// What the leader's end of a replica stream has for its follower.
+/// The result of polling the leader's end of a replica stream for a message.
 pub enum ToSend {
     Message(LeaderMessage),
     /// No message is due before this time.
@@ -29,7 +29,7 @@ impl Downlink {
     /// Takes the next message for the follower, if one is due.
     #[must_use]
     pub fn take(&self, now: Instant) -> ToSend {
-        match self.lane.take(now.into()) {
+        match self.stream.take(now.into()) {
             Ok(Some(message)) => ToSend::Message(message),
             Ok(None) => ToSend::Closed,
             Err(Some(due)) => ToSend::Later(due.into_std()),
@@ -38,13 +38,13 @@ impl Downlink {
     }
 
     pub fn receive(&self, message: FollowerMessage) {
-        self.streams.receive(&self.lane, message);
+        self.streams.receive(&self.stream, message);
     }
 }
 
 impl Drop for Downlink {
     fn drop(&mut self) {
-        self.streams.remove(self.kind, &self.lane);
+        self.streams.remove(self.kind, &self.stream);
     }
 }
 
@@ -54,21 +54,21 @@ impl DrivenBroker {
         self.parts.peers.fetchers.wanted()
     }
 
-    /// Starts opening a stream to a leader: `lane` 0 for new appends, 1 for catching up. Returns
-    /// `None` while the leader's address is unknown or this broker is unregistered.
+    /// Starts opening a stream to a leader. `kind` is 0 for the live stream and 1 for the catch-up
+    /// stream. Returns `None` while the leader's address is unknown or this broker is unregistered.
     #[must_use]
-    pub fn connect(&self, leader: BrokerId, lane: u32) -> Option<Call> {
-        self.parts.peers.fetchers.call(leader, lane)
+    pub fn connect(&self, leader: BrokerId, kind: u32) -> Option<Call> {
+        self.parts.peers.fetchers.call(leader, kind)
     }
 
     /// Handles a follower's handshake at the leader. Returns `None` if the leader rejects it.
     #[must_use]
     pub fn accept(&self, call: &Call) -> Option<Downlink> {
         let streams = Arc::clone(&self.parts.peers.streams);
-        let lane = streams.open(call.hello()).ok()?;
+        let stream = streams.open(call.hello()).ok()?;
         Some(Downlink {
             streams,
-            lane,
+            stream,
             kind: call.hello().lane,
         })
     }

@@ -16,12 +16,13 @@ use ottla_storage::{
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
 use crate::{
-    api::DeleteRecordsError,
-    append_condition::AppendCondition,
-    completion::Ticket,
-    lane::{CreditGuard, Lane},
-    rejected::{BatchSequence, BatchTarget},
-    settings::Settings,
+    api::{DeleteRecordsError, append_condition::AppendCondition},
+    config::settings::Settings,
+    mailbox::{
+        completion::Ticket,
+        rejected::{BatchSequence, BatchTarget},
+    },
+    send_queue::{CreditGuard, FollowerStream},
 };
 
 pub(crate) struct ProduceInput {
@@ -61,7 +62,7 @@ pub(crate) struct SubscribeInput {
     pub(crate) last_epoch: Option<LeaderEpoch>,
     /// See [`ottla_storage::Log::needs_producers`].
     pub(crate) needs_producers: bool,
-    pub(crate) lane: Arc<Lane>,
+    pub(crate) stream: Arc<FollowerStream>,
 }
 
 pub(crate) struct FrameInput {
@@ -87,7 +88,7 @@ pub(crate) type FrameRecords = smallvec::SmallVec<[Bytes; 2]>;
 pub(crate) struct RecoveredLog {
     pub(crate) id: PartitionId,
     pub(crate) topic: Arc<str>,
-    /// `None` if the log is unwritten.
+    /// The open log, or `None` if the replica never had a record and has no files.
     pub(crate) log: Option<Box<Log>>,
     pub(crate) high_watermark: Offset,
     /// Whether recovery found corruption in records that had been flushed.
@@ -97,7 +98,7 @@ pub(crate) struct RecoveredLog {
 }
 
 impl RecoveredLog {
-    /// Wraps an opened log, or `None` for an unwritten one.
+    /// Wraps an opened log. `opened` is `None` if the replica never had a record and has no files.
     pub(crate) fn new(id: PartitionId, topic: Arc<str>, opened: OpenedLog) -> RecoveredLog {
         let (log, recovery) = opened.unzip();
         let recovery = recovery.unwrap_or_default();
@@ -152,7 +153,7 @@ pub(crate) struct RunningPass {
     pub(crate) started: MonotonicMs,
     /// The pass's I/O, against its share of the cleaner's rate limit.
     pub(crate) meter: RateMeter,
-    /// That share at the last throttled step, in bytes per second.
+    /// The rate limit that applied to this pass at its last throttled step, in bytes per second.
     pub(crate) rate: Option<u64>,
 }
 
@@ -161,7 +162,7 @@ pub(crate) struct Switch {
     pub(crate) id: PartitionId,
     pub(crate) target: usize,
     pub(crate) copy: LogCopy,
-    /// Gets the copy back. The partition's handle shows whether the replica has moved.
+    /// Returns the copy to the sender. The partition's handle shows whether the replica has moved.
     pub(crate) reply: oneshot::Sender<(LogCopy, Result<(), LogDirError>)>,
 }
 
@@ -205,7 +206,7 @@ pub(crate) enum Input {
     /// A follower's live replica stream closed.
     StreamClosed {
         follower: BrokerId,
-        lane: u64,
+        stream_number: u64,
     },
     /// A follower returned flow-control credit, so this blocked partition may send again.
     Credit {
@@ -219,7 +220,8 @@ pub(crate) enum Input {
     StreamDown {
         leader: BrokerId,
     },
-    /// Frames and changes of links were dropped while the shard was blocked.
+    /// Frames, and changes in the state of replica streams, were dropped while the shard was
+    /// blocked.
     FramesLost,
     Flushed {
         id: PartitionId,
@@ -233,8 +235,8 @@ pub(crate) enum Input {
         overlapped: bool,
         micros: u64,
     },
-    /// One of those results, for a partition that has gone to another shard.
-    Committed {
+    /// The result of a journal sync for one partition that has since been handed to another shard.
+    PartitionJournaled {
         id: PartitionId,
         done: CommitDone,
         micros: u64,
@@ -288,12 +290,12 @@ pub(crate) enum Input {
     Kill,
 }
 
-/// Whom an [`Input`] concerns.
+/// The partitions that an [`Input`] applies to.
 enum Scope {
     Partition(PartitionId),
-    /// Every partition of every shard.
+    /// Every partition of every shard: the input is broadcast.
     All,
-    /// One shard, or the partitions that it lists.
+    /// One shard as a whole, or several partitions that the input lists.
     Other,
 }
 
@@ -313,7 +315,7 @@ impl Input {
             | Input::Credit { id, .. }
             | Input::ChunkRead(ChunkRead { id, .. })
             | Input::Flushed { id, .. }
-            | Input::Committed { id, .. }
+            | Input::PartitionJournaled { id, .. }
             | Input::IsrResponse { id, .. }
             | Input::Confirm { id, .. }
             | Input::Download(id, ..)
@@ -353,7 +355,7 @@ impl Input {
         matches!(self.scope(), Scope::All)
     }
 
-    /// Returns the part of the message that is for these partitions alone, and the rest.
+    /// Splits the message into the part that is only for the partitions in `ids`, and the rest.
     pub(super) fn split(self, ids: &BTreeSet<PartitionId>) -> [Option<Input>; 2] {
         match self {
             Input::Frames(all) => {

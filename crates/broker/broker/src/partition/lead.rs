@@ -20,8 +20,8 @@ use super::{
     session::{Session, Source},
 };
 use crate::{
-    env::Env,
     mailbox::{AckInput, ChunkRead, SubscribeInput},
+    partition::env::Env,
 };
 
 /// A leader's state for its followers. It is emptied when a leader epoch ends.
@@ -39,7 +39,7 @@ pub(crate) enum SubscribeOutcome {
     Refused,
     /// The follower has newer metadata than this broker. Retry the subscription after the next
     /// metadata update.
-    Park,
+    AwaitMetadata,
 }
 
 impl Leading {
@@ -69,7 +69,7 @@ impl Leading {
         let report = &input.report;
         let known = cx.replica.leader_epoch();
         if known.is_none_or(|known| report.leader_epoch > known) {
-            return SubscribeOutcome::Park;
+            return SubscribeOutcome::AwaitMetadata;
         }
         let Some(leader) = cx.replica.leader() else {
             self.reject(cx, input, rpc::FrameError::NotLeader);
@@ -103,7 +103,7 @@ impl Leading {
                     leader_log: Some(describe_log(cx, epoch)),
                     ..self.source(cx).frame(input.subscription)
                 };
-                input.lane.push_control(frame);
+                input.stream.push_control(frame);
             }
             Position::OutOfRange => self.restart_follower(cx, input),
         }
@@ -119,13 +119,14 @@ impl Leading {
         // Always send the high watermark and log start offset, because earlier frames may have been
         // lost.
         let frame = self.source(cx).frame(input.subscription);
-        input.lane.push_control(frame);
+        input.stream.push_control(frame);
     }
 
-    /// Tells a follower to restart at the local log start offset. One that has emptied its log gets the
-    /// producer state below that offset, as bulk data.
+    /// Tells an out-of-range follower to empty its log and restart at the leader's local log start
+    /// offset. A follower that has already done so also gets the producer state below that offset.
+    /// The state can be large, so it goes on the catch-up stream.
     fn restart_follower(&self, cx: Context<'_>, input: &SubscribeInput) {
-        let mut lane = Arc::clone(&input.lane);
+        let mut stream = Arc::clone(&input.stream);
         let mut frame = rpc::Frame {
             out_of_range: true,
             ..self.source(cx).frame(input.subscription)
@@ -133,14 +134,19 @@ impl Leading {
         if input.needs_producers
             && let Some(log) = cx.log.get()
         {
-            lane = cx.env.peers.streams.catch_up_lane(&lane).unwrap_or(lane);
-            if !lane.has_credit() {
+            stream = cx
+                .env
+                .peers
+                .streams
+                .catch_up_stream(&stream)
+                .unwrap_or(stream);
+            if !stream.has_credit() {
                 return self.reject(cx, input, rpc::FrameError::NoCredit);
             }
             frame.producers = log.producers_below_start().into();
         }
         cx.env.metrics.replica_subscriptions_refused.inc();
-        lane.push_control(frame);
+        stream.push_control(frame);
     }
 
     pub(super) fn reject(&self, cx: Context<'_>, input: &SubscribeInput, error: rpc::FrameError) {
@@ -150,7 +156,7 @@ impl Leading {
             error: error.into(),
             ..self.source(cx).frame(input.subscription)
         };
-        input.lane.push_control(frame);
+        input.stream.push_control(frame);
     }
 
     pub(super) fn on_unsubscribe(&mut self, follower: BrokerId, subscription: u64) {
@@ -160,10 +166,10 @@ impl Leading {
         }
     }
 
-    /// Ends the follower's session if it uses the stream `lane`. Returns whether it did.
-    pub(super) fn on_stream_closed(&mut self, follower: BrokerId, lane: u64) -> bool {
+    /// Ends the follower's session if it uses the stream with this number. Returns whether it did.
+    pub(super) fn on_stream_closed(&mut self, follower: BrokerId, stream_number: u64) -> bool {
         let session = self.sessions.get(&follower);
-        let is_ended = session.is_some_and(|session| session.lane().number() == lane);
+        let is_ended = session.is_some_and(|session| session.stream().number() == stream_number);
         if is_ended {
             self.sessions.remove(&follower);
         }
@@ -205,7 +211,8 @@ impl Leading {
         }
     }
 
-    /// Makes all followers catch up by reads of the log, because only those tell them of gaps.
+    /// Sends the latest append to all followers by reading the log instead of from memory. Only
+    /// such reads carry the compaction offsets that make a follower accept offset gaps.
     pub(super) fn send_from_disk(&mut self, cx: Context<'_>) {
         for session in self.sessions.values_mut() {
             session.send_from_disk(cx);
@@ -219,7 +226,7 @@ impl Leading {
         }
     }
 
-    /// Retries the reads that wait for the throttle.
+    /// Retries the catch-up reads that wait for the replication throttle.
     pub(super) fn advance_throttled(&mut self, cx: Context<'_>) {
         for session in self.sessions.values_mut() {
             if session.is_throttled() {
@@ -237,8 +244,8 @@ impl Leading {
         self.sessions.values().any(Session::is_throttled)
     }
 
-    /// Passes a catch-up read to its session. If it has failed, the session ends and the follower gets
-    /// the error.
+    /// Passes the result of a catch-up read to the follower's session. If the read failed, the
+    /// session ends and the follower gets the error.
     pub(super) fn on_chunk_read(
         &mut self,
         cx: Context<'_>,
@@ -268,7 +275,7 @@ impl Leading {
                 cx.env.metrics.corrupt_batches.inc();
             }
         }
-        session.lane().push_control(frame);
+        session.stream().push_control(frame);
         self.sessions.remove(&follower);
     }
 
@@ -294,12 +301,12 @@ impl Leading {
 
     /// Starts confirmation rounds and completes those that the whole maximal ISR has echoed.
     pub(super) fn advance_confirmations(&mut self, cx: Context<'_>) {
-        // Send the round number immediately, because a client is waiting. A follower that subscribes
-        // later receives it in the subscription response.
+        // Send the round number immediately, because a client is waiting. A follower that
+        // subscribes later receives it in the subscription response.
         self.confirmations.advance(cx, |round| {
             for session in self.sessions.values() {
                 let frame = Source { cx, round }.frame(session.subscription());
-                session.lane().push_control(frame);
+                session.stream().push_control(frame);
             }
         });
     }
@@ -315,7 +322,8 @@ impl Leading {
         sessions.filter_map(|(follower, session)| Some((*follower, session.serves_from()?)))
     }
 
-    /// Returns the lowest offset that is yet to be sent to a follower that makes progress.
+    /// Returns the lowest offset that has yet to be sent to any follower. Ignores followers that
+    /// have made no progress for `replica.lag.time.max.ms`.
     pub(super) fn copied_from(&self, env: &Env, now: MonotonicMs) -> Option<Offset> {
         let lag_ms_max = env.config.server.replication.replica_lag_time_max_ms;
         let sessions = self.sessions.values();
@@ -340,8 +348,8 @@ fn follower_position(cx: Context<'_>, leader: &Leader, input: &SubscribeInput) -
     if input.last_epoch.is_none() && follower_end > start && !is_electable {
         return Position::OutOfRange;
     }
-    // At the same offset, the follower only adopts the producer state (guarantee
-    // `idempotent-writes`).
+    // The follower has emptied its log and lacks the producer state. `OutOfRange` at its current
+    // offset makes it adopt that state and changes nothing else (guarantee `idempotent-writes`).
     if input.needs_producers && follower_end == start {
         return Position::OutOfRange;
     }

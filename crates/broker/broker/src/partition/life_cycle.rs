@@ -1,5 +1,5 @@
-//! Coordinates a replica's life: it applies metadata, performs what the replication state machine
-//! decides, opens the log, and goes offline after a failure, a shutdown or a deletion.
+//! A replica's lifecycle: applying metadata, performing the effects of the replication state
+//! machine, opening the log, and going offline after a failure, a shutdown or a deletion.
 
 use std::sync::Arc;
 
@@ -18,9 +18,8 @@ use super::{
 };
 use crate::{
     api::{DeleteRecordsError, NotServed, ProduceError},
-    env::Env,
-    role_log::log_role,
-    settings::TopicSettings,
+    config::settings::TopicSettings,
+    partition::{env::Env, role_log::log_role},
 };
 
 impl Partition {
@@ -39,10 +38,11 @@ impl Partition {
         self.take_role(env, now, image, record);
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
         publish::report_log(cx, image, record);
-        divergence::answer_log_comparison(cx, record);
+        divergence::report_log_for_comparison(cx, record);
     }
 
-    /// Stores what the image says, so that a new role begins with it. Changes no record of the log.
+    /// Stores the partition's new metadata and settings, so that they apply when the replica takes
+    /// its next role. Does not append or truncate.
     fn learn(
         &mut self,
         env: &Env,
@@ -60,7 +60,8 @@ impl Partition {
             let settings = settings.unwrap_or_else(|| Arc::clone(&self.settings));
             self.on_settings(env, image, settings);
         }
-        // These two compare the record with the previous metadata.
+        // The next two checks compare `record` with the previous metadata, so they must come before
+        // `self.metadata.update`.
         if self.damage.is_under_repair() && record.isr().contains(&local) {
             let log = &mut self.log;
             let replica = &self.replica;
@@ -112,14 +113,16 @@ impl Partition {
             log.set_config(settings.log.clone());
         }
         if settings.flush_mode != self.settings.flush_mode {
-            // The appends that waited for a flush to be reported may no longer get one.
+            // Without fsync, the flush that would have triggered the next acknowledgement may never
+            // run. So acknowledge now.
             self.follower.request_ack();
         }
         self.settings = settings;
         self.replica.on_settings(replication);
     }
 
-    /// Passes the assignment to the state machine, which first has the log fitted to its bounds.
+    /// Passes the assignment to the replication state machine, which makes the replica leader or
+    /// follower once its log satisfies the assignment's bounds.
     fn take_role(&mut self, env: &Env, now: Now, image: &Image, record: &PartitionRecord) {
         if self.log.is_detached() {
             self.finish_truncation(env, now);
@@ -130,7 +133,8 @@ impl Partition {
             && (record.leader() == Some(local)
                 || image.asks_for_log(&self.handle().topic, record, local))
         {
-            // It must not lead, or stand for election, with records whose files are gone.
+            // An interrupted truncation has removed segment files that the log's offsets still
+            // count. Such a replica must not lead or become a candidate for election.
             self.fail(env, &UnfitLog);
         }
         let bounds = self.metadata.log_bounds(&self.settings);
@@ -147,7 +151,8 @@ impl Partition {
         self.complete_inheritance(env, now);
     }
 
-    /// Performs what the replication state machine has decided, until nothing is left.
+    /// Performs the effects of the replication state machine, including those that they cause in
+    /// turn.
     pub(super) fn perform(&mut self, env: &Env, now: Now) {
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {
@@ -169,7 +174,7 @@ impl Partition {
                 let (topic, partition) = self.log.name();
                 log_role!(env.role_log, %topic, %partition, %leader_epoch, %start, "became leader");
                 // Records appended as a follower cannot be committed until they are flushed.
-                self.start_flush_in_mode_ack(env);
+                self.start_flush_if_fsync(env);
             }
             Effect::LeadershipContinues {
                 leader_epoch,
@@ -227,8 +232,8 @@ impl Partition {
         self.changes.readable = true;
     }
 
-    /// Drops the follower sessions and fails the other requests that depend on this replica's
-    /// leadership, after the pending produces have failed with `error`.
+    /// Drops the follower sessions, and fails the pending leadership confirmations and
+    /// DeleteRecords requests. `error` is the error with which the pending produces have failed.
     fn stop_leading(&mut self, error: &ProduceError) {
         self.leading.end_epoch();
         self.log_start.reject(&match error {
@@ -254,7 +259,7 @@ impl Partition {
         if active(Mutant::TruncateToOwnHighWatermark) {
             self.truncate(env, now, self.replica.high_watermark());
         }
-        self.start_flush_in_mode_ack(env);
+        self.start_flush_if_fsync(env);
         self.follow(env, leader.filter(|leader| *leader != env.config.broker_id));
         self.changes.readable = true;
     }
@@ -264,9 +269,9 @@ impl Partition {
             .follow(env, leader, &mut self.replica, &mut self.effects);
     }
 
-    /// Changes the log as the state machine demands. On a stalled disk the replica goes on waiting
-    /// without a role, because the syncs would hold up the other disks' replicas (guarantee
-    /// `disk-failure-isolation`).
+    /// Truncates or empties the log so that it satisfies the assignment's bounds. On a stalled disk
+    /// it does nothing and the replica stays without a role, because the fsyncs would block the
+    /// shard and delay the replicas of other disks (guarantee `disk-failure-isolation`).
     fn fit_log(&mut self, env: &Env, now: Now, fit: Fit) {
         self.changes.view = true;
         if self.disk().space.stalled() {
@@ -275,7 +280,8 @@ impl Partition {
         match fit {
             _ if self.log.is_detached() => match self.log.get().and_then(Log::unfinished_restart) {
                 Some(offset) => self.restart_at(env, now, offset),
-                // Only a follower can finish a quarantine.
+                // A quarantine of corrupt segments was interrupted. Only a follower can finish it,
+                // and this replica has no role yet.
                 None => self.fail(env, &UnfitLog),
             },
             Fit::Truncate { to } => {
@@ -301,10 +307,10 @@ impl Partition {
             .on_fitted(now.at, self.log.epochs(), &mut self.effects);
     }
 
-    /// Opens the log if it is unwritten.
+    /// Opens the log if it is unwritten, which means that it never had a record and has no files.
     ///
     /// # Errors
-    /// After a transient error the log stays unwritten. Any other takes the replica offline.
+    /// After a transient error the log stays unwritten. Any other error takes the replica offline.
     pub(super) fn open_log(&mut self, env: &Env) -> Result<(), AppendError> {
         if !self.log.is_unwritten() {
             return Ok(());
@@ -333,7 +339,7 @@ impl Partition {
         match error {
             AppendError::Io(_) => self.fail(env, error),
             AppendError::NoSpace => self.disk().space.mark_full(),
-            // On a leader, these are the fault of one producer's batch.
+            // On a leader, a corrupt or oversized batch is one producer's fault, not the replica's.
             AppendError::Corrupt(_) | AppendError::BatchTooLarge { .. }
                 if self.replica.leader().is_some() => {}
             AppendError::Corrupt(_)
@@ -391,7 +397,8 @@ impl Partition {
     }
 
     /// Takes the replica offline and returns its log for closing or deletion. Pending produces fail
-    /// with `error`, which must allow for their batches being stored.
+    /// with `error`. Their batches may be stored, so `error` must not claim that nothing was
+    /// written.
     pub(crate) fn end(&mut self, env: &Env, error: &ProduceError) -> Option<Box<Log>> {
         let log = self.take_offline(env, error);
         self.metadata.leader = None;

@@ -12,14 +12,14 @@ use super::{Location, Shard};
 use crate::{
     api::ProduceError,
     partition::{Now, Partition},
-    view::LogCounts,
+    published::view::LogCounts,
 };
 
-/// What a replica leaves for the removal of its directory.
+/// The state of a closed replica that the removal of its directory needs.
 #[derive(Default)]
 pub(super) struct Closed {
-    /// Its log, until a job releases it. That can wait for a sync, which the shard must not
-    /// (guarantee `disk-failure-isolation`).
+    /// The replica's log, until a background job releases it. Releasing it can wait for an fsync,
+    /// which must not block the shard (guarantee `disk-failure-isolation`).
     log: Option<Box<Log>>,
     /// Set if the topic may be undeleted.
     final_state: Option<FinalState>,
@@ -34,7 +34,8 @@ pub(super) struct Removal {
 }
 
 impl Removal {
-    /// Returns the partition if its directory is dealt with. Otherwise the next tick retries.
+    /// Deletes the directory or sets it aside, and returns the partition's id on success. After a
+    /// failure the next tick retries.
     pub(super) fn run(mut self, log_dir: &LogDir) -> Option<PartitionId> {
         if let Some(log) = self.closed.log.take() {
             log_dir.release_log(*log);
@@ -78,8 +79,9 @@ impl Removal {
 }
 
 impl Shard {
-    /// Ends a replica whose topic was deleted or that was reassigned (guarantee `epoch-fencing`).
-    /// `was_assigned` is for a log that was opened too late to get metadata.
+    /// Closes a replica whose topic was deleted or that was reassigned (guarantee `epoch-fencing`).
+    /// `was_assigned` is set if the replica was removed while its log was being opened, so that it
+    /// never received metadata.
     pub(super) fn delete(&mut self, now: Now, id: PartitionId, was_assigned: bool) {
         self.env.replica_errors.clear(id);
         if let Some(partition) = self.slots.on_unassigned(id)
@@ -89,7 +91,8 @@ impl Shard {
         }
     }
 
-    /// Returns the replica's directory, unless its disk has failed.
+    /// Closes a hosted replica. Returns the state for removing its directory, or `None` if its disk
+    /// has failed.
     fn close_replica(
         &mut self,
         now: Now,
@@ -101,9 +104,9 @@ impl Shard {
             topic: Arc::clone(&partition.handle().topic),
             disk: Arc::clone(partition.disk()),
         };
-        let Location { topic, disk } = &location;
+
         self.removed.push(id);
-        // A log that was opened too late must not be published.
+        // If the replica was removed while its log was being opened, do not publish it.
         self.added.pop_if(|handle| handle.id == id);
         let counts = partition.handle().counts();
         self.registry
@@ -124,8 +127,7 @@ impl Shard {
         let is_unwritten = partition.log().is_unwritten();
         let marks = partition.marks();
         let mut log = partition.end(&self.env, &error);
-        let log_dir = &disk.log_dir;
-        if log_dir.failed() {
+        if location.disk.log_dir.failed() {
             return None;
         }
         let final_state = match log.as_mut().zip(marks) {
@@ -138,16 +140,8 @@ impl Shard {
                 keep_ms_max: u64::MAX,
             }),
         };
-        // A purge that this process did not see coming may be that of a forgotten undelete.
-        let mut outlived_deletion = !has_metadata
-            && self.image.deleted_topics.contains(&id.topic_id)
-            && log_dir.was_undeleted(topic, id.partition);
-        if let Some((log, last)) = log.as_ref().zip(self.image.soft_deleted_partition(id)) {
-            // A deletion counts as a removal in the epoch that an undelete begins.
-            let disposal = log_dir.disposal_after(topic, id.partition, last.leader_epoch().next());
-            outlived_deletion |= log.latest_epoch() > Some(last.leader_epoch())
-                || disposal.is_ok_and(|disposal| disposal == Disposal::KeepAsStray);
-        }
+        let outlived_deletion =
+            self.has_outlived_deletion(id, &location, log.as_deref(), has_metadata);
         let final_state = final_state.filter(|_| is_soft_deleted);
         let remains = match final_state {
             _ if outlived_deletion => Remains::OutlivedDeletion,
@@ -161,7 +155,33 @@ impl Shard {
         })
     }
 
-    /// Returns the work for a directory that waits for its removal, by the current metadata.
+    /// Returns whether a closed log was undeleted after the deletion that the metadata shows. That
+    /// happens if the controllers were restored to a time before the undelete, and the log must
+    /// then be kept as a stray. `has_metadata` is set if this process saw the replica assigned.
+    fn has_outlived_deletion(
+        &self,
+        id: PartitionId,
+        location: &Location,
+        log: Option<&Log>,
+        has_metadata: bool,
+    ) -> bool {
+        let topic = &location.topic;
+        let log_dir = &location.disk.log_dir;
+        let mut has_outlived = !has_metadata
+            && self.image.deleted_topics.contains(&id.topic_id)
+            && log_dir.was_undeleted(topic, id.partition);
+        if let Some((log, last)) = log.zip(self.image.soft_deleted_partition(id)) {
+            // Treat the deletion like a removal in the next leader epoch, which is where an
+            // undelete continues. A log that has reached that epoch was undeleted.
+            let disposal = log_dir.disposal_after(topic, id.partition, last.leader_epoch().next());
+            has_outlived |= log.latest_epoch() > Some(last.leader_epoch())
+                || disposal.is_ok_and(|disposal| disposal == Disposal::KeepAsStray);
+        }
+        has_outlived
+    }
+
+    /// Returns the disk work for a directory that waits for its removal, as the current metadata
+    /// requires.
     pub(super) fn plan_removal(&mut self, id: PartitionId) -> Option<Removal> {
         let decision = self.slots.removal(id, self.placement(id))?;
         let Removing { place, closed, .. } = self.slots.removing_mut(id)?;
@@ -188,7 +208,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        maintenance,
+        background::maintenance,
         shard::testing::{Rig, batch, id, on, topic},
     };
 
@@ -206,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_deleted_as_soon_as_its_producers_are_in_a_snapshot() {
+    fn an_obsolete_segment_is_deleted_as_soon_as_its_producer_state_is_in_a_snapshot() {
         let mut rig = Rig::new(|config| {
             config.tune_log = Some(Arc::new(|_, _, log| log.segment_bytes = 100));
         });

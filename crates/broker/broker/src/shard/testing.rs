@@ -17,10 +17,12 @@ use super::{Shard, TICK_MS};
 use crate::{
     Acks, BrokerConfig, ProduceEntry, ProduceFuture,
     assembly::{Parts, Platform},
-    clock::{Clock, DrivenClock},
     disk::DiskPools,
     mailbox::Input,
-    worker_pool::WorkerPool,
+    runtime::{
+        clock::{Clock, DrivenClock},
+        worker_pool::WorkerPool,
+    },
 };
 
 pub(super) struct Rig {
@@ -164,7 +166,8 @@ impl Rig {
         assert!(self.shard.step(batch).is_none());
     }
 
-    /// Runs rounds, and all jobs but those of the I/O pool, until nothing is left to do at this time.
+    /// Runs rounds, and all jobs but those of the I/O pool, until nothing is left to do at this
+    /// time.
     pub(super) fn settle(&mut self) {
         loop {
             while let Some(sync) = self.shard.begin_sync() {

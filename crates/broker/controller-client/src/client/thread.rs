@@ -1,6 +1,6 @@
-//! The thread of the controller link, and the calls that run on it.
+//! The thread of the controller client, and the calls that run on it.
 //!
-//! The link has its own runtime so that load on the data path never delays a heartbeat (guarantee
+//! The client has its own runtime so that load on the data path never delays a heartbeat (guarantee
 //! `majority-stays-writable`).
 
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl ControllerClient {
             .build()?;
         self.inner.runtime.get_or_init(|| runtime.handle().clone());
         let client = self.clone();
-        let thread = std::thread::Builder::new().name("metadata-link".to_owned());
+        let thread = std::thread::Builder::new().name("metadata-client".to_owned());
         thread.spawn(move || {
             runtime.block_on(async move {
                 tokio::select! {
@@ -64,9 +64,9 @@ impl ControllerClient {
     /// index and outcome.
     ///
     /// # Errors
-    /// The command is too large, no controller was active before the deadline, or the link has stopped.
-    /// The command may have been applied after [`ControllerError::TimedOut`], or if the link stopped
-    /// during the call.
+    /// Fails if the command is too large, no controller was active before the deadline, or the
+    /// client has stopped. The command may have been applied after [`ControllerError::TimedOut`],
+    /// or if the client stopped during the call.
     pub async fn execute(
         &self,
         command: Command,

@@ -1,5 +1,5 @@
-//! Changes directories on a disk's directory pool, in steps between which other jobs and commits get
-//! their turn.
+//! Creates and removes partition directories on a disk's directory pool. A job works in steps, so
+//! that other jobs and the fsyncs for producers can run in between.
 
 use std::sync::Arc;
 
@@ -9,16 +9,17 @@ use ottla_budget::Tenant;
 use ottla_types::PartitionId;
 
 use crate::{
-    clock::Clock,
     disk::Disk,
     partition::Now,
+    runtime::clock::Clock,
     shard::{
         deleting::Removal,
         opening::{Opened, Opening, create_together},
     },
 };
 
-/// The directories of one step. They change concurrently, because each needs several syncs.
+/// Maximum number of directories in one step. They are handled concurrently, because each needs
+/// several fsyncs.
 const STEP_MAX: usize = 16;
 
 pub(super) struct Job {
@@ -71,13 +72,15 @@ impl Job {
         std::mem::take(&mut self.changes)
     }
 
-    /// Blocks on disk I/O. Returns whether there is more to do.
+    /// Removes or opens the next few directories, blocking on disk I/O. Returns whether any are
+    /// left.
     fn step(&mut self) -> bool {
         let log_dir = Arc::clone(&self.disk.log_dir);
         let pool = &self.disk.directory_pool;
         let tenant = self.tenant.as_ref();
         if self.removals.is_empty() {
-            // A sync of the whole file system can hold up commits for seconds.
+            // Creating many logs together syncs the whole file system, which can delay other fsyncs
+            // for seconds. So skip that shortcut while producers are waiting for this disk.
             let mut opened = match self.disk.budget.is_limited(self.clock.micros()) {
                 true => Vec::new(),
                 false => create_together(&log_dir, &mut self.openings),

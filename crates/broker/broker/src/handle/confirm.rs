@@ -1,0 +1,128 @@
+//! Confirms that this broker still leads a partition, for responses that a deposed leader must not
+//! send (guarantee `durable-metadata`).
+
+use std::time::Duration;
+
+use tokio::{sync::oneshot, time::Instant};
+
+use ottla_replication::lineage;
+use ottla_types::{LeaderEpoch, PartitionId};
+
+use crate::{
+    api::{NotServed, ProduceError, Produced},
+    handle::BrokerHandle,
+    mailbox::{Confirmation, Input},
+};
+
+/// The timeout of a leadership confirmation, long enough for a dead ISR member to be fenced.
+pub const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
+
+/// How long to wait for the ISR to confirm a leadership before querying the controller.
+const ROUND_WAIT: Duration = Duration::from_secs(1);
+
+/// Delay before a confirmation that has failed is tried again.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The result of [`BrokerHandle::check_leadership`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leadership {
+    Confirmed,
+    Lost,
+    /// Neither the ISR nor the controller has responded by the deadline.
+    Unknown,
+}
+
+impl BrokerHandle {
+    /// Returns true if this broker led the partition in `leader_epoch` at some point after the call
+    /// began, which proves that no later leader had committed anything before the call. Returns
+    /// false if it did not, or at the deadline.
+    pub async fn confirm_leadership(
+        &self,
+        id: PartitionId,
+        leader_epoch: LeaderEpoch,
+        deadline: Instant,
+    ) -> bool {
+        if self.shared.bypass.check(id).is_err() {
+            return false;
+        }
+        let (reply, answer) = oneshot::channel();
+        self.shared.router.of(id).post(Input::Confirm {
+            id,
+            leader_epoch,
+            reply,
+        });
+        let round = deadline.min(self.shared.clock.instant() + ROUND_WAIT);
+        match self.shared.clock.timeout_at(round, answer).await {
+            Ok(Ok(Confirmation::Leads)) => true,
+            // Fall back to the controller: an unresponsive follower of an idle partition can stay
+            // in the ISR for a long time.
+            Ok(Ok(Confirmation::AskController)) | Err(_) => {
+                self.confirm_with_controller(id, leader_epoch, deadline)
+                    .await
+            }
+            // The shard drops the request if it has stopped or does not have the partition.
+            Ok(Ok(Confirmation::NotLeader) | Err(_)) => false,
+        }
+    }
+
+    /// Returns the error for a producer with a sequence gap. OUT_OF_ORDER_SEQUENCE_NUMBER is fatal
+    /// for the producer, so the leadership is confirmed first: the missing batches may be on a
+    /// newer leader (guarantees `idempotent-writes`, `epoch-fencing`).
+    pub async fn confirm_gap(&self, id: PartitionId) -> ProduceError {
+        let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;
+        if let Ok(view) = self.leader_view(id, None)
+            && self
+                .confirm_leadership(id, view.leader_epoch, deadline)
+                .await
+        {
+            ProduceError::OutOfOrderSequence
+        } else {
+            NotServed::NotLeader(None).into()
+        }
+    }
+
+    /// Finds out whether this broker still leads the partition with the `produced` batch in its
+    /// log. The epoch may have changed since, as it does when a replica is removed.
+    pub async fn check_leadership(
+        &self,
+        id: PartitionId,
+        produced: Produced,
+        deadline: Instant,
+    ) -> Leadership {
+        let clock = &self.shared.clock;
+        while let Ok(view) = self.leader_view(id, None) {
+            let stored_epoch = lineage::epoch_at(&view.epochs, produced.base_offset)
+                .filter(|_| produced.base_offset < view.log_end_offset);
+            if view.leader_epoch != produced.leader_epoch
+                && stored_epoch != Some(produced.leader_epoch)
+            {
+                break;
+            }
+            if clock.instant() >= deadline {
+                return Leadership::Unknown;
+            }
+            if self
+                .confirm_leadership(id, view.leader_epoch, deadline)
+                .await
+            {
+                return Leadership::Confirmed;
+            }
+            clock.sleep(RETRY_DELAY).await;
+        }
+        Leadership::Lost
+    }
+
+    /// Confirms the leadership against an image that includes all metadata committed before this
+    /// call.
+    async fn confirm_with_controller(
+        &self,
+        id: PartitionId,
+        leader_epoch: LeaderEpoch,
+        deadline: Instant,
+    ) -> bool {
+        self.barrier(deadline).await.is_ok()
+            && self.image().partition(id).is_some_and(|record| {
+                record.leader() == Some(self.broker_id()) && record.leader_epoch() == leader_epoch
+            })
+    }
+}

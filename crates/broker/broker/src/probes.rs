@@ -1,9 +1,0 @@
-//! Probes this broker's disks, shards and links. The heartbeats carry the results to the controller,
-//! which compares them with those of the other brokers (guarantee `slow-nodes-demoted`, ADR 58).
-
-mod disks;
-mod links;
-mod load;
-mod shards;
-
-pub(crate) use {disks::watch_disk, links::watch_links, load::watch_load, shards::watch_shard};

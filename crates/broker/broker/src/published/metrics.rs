@@ -1,0 +1,226 @@
+//! The broker's counters and gauges.
+//!
+//! Gauges are computed on demand from the partition views and the metadata image. The `server`
+//! crate assigns the exported metric names.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A metric that only increases, and that any thread can update without a lock.
+#[derive(Debug, Default)]
+pub struct Counter(AtomicU64);
+
+impl Counter {
+    pub(crate) fn add(&self, count: u64) {
+        self.0.fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub(crate) fn add_len(&self, count: usize) {
+        self.add(u64::try_from(count).unwrap_or(u64::MAX));
+    }
+
+    pub(crate) fn inc(&self) {
+        self.add(1);
+    }
+
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+macro_rules! counters {
+    ($live:ident, $values:ident, $owner:literal; $($(#[$doc:meta])* $name:ident,)*) => {
+        #[doc = concat!("The counters of ", $owner, ".")]
+        #[derive(Debug, Default)]
+        pub struct $live {
+            $($(#[$doc])* pub $name: Counter,)*
+        }
+
+        #[doc = concat!("A snapshot of the counters of ", $owner, ".")]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        pub struct $values {
+            $($(#[$doc])* pub $name: u64,)*
+        }
+
+        impl $live {
+            pub fn values(&self) -> $values {
+                $values { $($name: self.$name.get(),)* }
+            }
+        }
+    };
+}
+
+counters! {
+    TopicMetrics, TopicCounters, "one topic on one broker";
+    /// Bytes appended for producers.
+    bytes_in,
+    /// Record bytes returned to consumers.
+    bytes_out,
+    /// Records appended for producers.
+    messages_in,
+    /// Batches appended for producers.
+    batches_in,
+    failed_produces,
+    /// Partitions fetched by consumers, with or without success.
+    fetches,
+    /// Partitions fetched with an error.
+    failed_fetches,
+}
+
+counters! {
+    BrokerMetrics, CounterValues, "one broker";
+    /// Producers whose state was evicted because the broker or one partition tracked too many.
+    evicted_producers,
+    /// Batches that were rejected because their producer's state had been evicted
+    /// (guarantee `idempotent-writes`).
+    forgotten_producer_batches,
+    /// Batches with sequence 0 that were accepted although they may be duplicates, because the log
+    /// has lost the state of earlier producers.
+    unverified_batches,
+    /// Periodic checks that found a log over its share of the broker's segment limit. Such a log
+    /// does not roll early for `segment.ms` or a full index.
+    held_rolls,
+    /// Bytes appended for producers.
+    bytes_in,
+    /// Record bytes returned to consumers.
+    bytes_out,
+    /// Records appended for producers.
+    messages_in,
+    /// Batches appended for producers.
+    batches_in,
+    /// The part of `bytes_out` that was served as a follower.
+    follower_bytes_out,
+    /// Fetched partitions that were redirected to a follower in the consumer's rack.
+    fetch_redirects,
+    /// Bytes appended as follower.
+    replication_bytes_in,
+    /// Bytes sent to followers.
+    replication_bytes_out,
+    /// Bytes read for followers under a replication throttle.
+    throttled_replication_bytes,
+    /// Replicas removed from the ISR of a partition that this broker leads.
+    isr_shrinks,
+    /// Replicas added to the ISR of a partition that this broker leads.
+    isr_expands,
+    /// ISR proposals that were rejected or got no response.
+    failed_isr_updates,
+    failed_produce_requests,
+    /// Per-partition errors in fetch responses.
+    failed_fetch_requests,
+    log_flushes,
+    /// Total time spent in log flushes, in microseconds.
+    log_flush_micros,
+    became_leader,
+    truncations,
+    /// Truncations below the follower's own high watermark. Expected only after an unclean
+    /// election.
+    truncations_below_high_watermark,
+    /// Truncations rejected because the leader lacked committed records (guarantee
+    /// `safe-truncation`).
+    truncations_refused,
+    /// Log directories detected at startup as restored from an older copy (guarantee
+    /// `stale-disks-detected`).
+    stale_directories,
+    /// Follower subscriptions that were rejected or had a diverging log.
+    replica_subscriptions_refused,
+    /// Replication frames dropped as stale, duplicate or out of order.
+    replica_frames_dropped,
+    /// Appends rejected because the disk was full.
+    no_space_rejections,
+    moved_bytes,
+    completed_moves,
+    abandoned_moves,
+    /// Produced batches rejected because the shard's queue was full.
+    throttled_produces,
+    /// Corrupt batches detected during replication, in transit or on disk.
+    corrupt_batches,
+    /// Replicas in which log corruption was detected.
+    damaged_replicas_found,
+    /// Corrupt replicas that were repaired from their leader and rejoined the ISR.
+    damaged_replicas_healed,
+    cleaner_passes,
+    /// Total duration of completed compaction passes, in microseconds.
+    cleaner_micros,
+    cleaner_read_bytes,
+    cleaner_written_bytes,
+    /// Records removed by completed compaction passes.
+    cleaner_removed_records,
+    /// Compacted replicas that were discarded and copied again from their leader.
+    cleaner_rereplications,
+    /// Log bytes read by the scrubber's CRC checks.
+    scrubbed_bytes,
+    scrubs,
+    /// Detected wall clock jumps of more than ten minutes.
+    clock_jumps,
+}
+
+/// The values of a broker's counters and gauges, collected for one scrape.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MetricsSnapshot {
+    /// The state of the wall clock relative to the cluster's (guarantee `no-early-expiry`).
+    pub time: ottla_types::ClusterTime,
+    pub counters: CounterValues,
+    pub controller_client: ottla_controller_client::ControllerClientStats,
+    /// Partitions led by this broker whose ISR is smaller than the replica set.
+    pub under_replicated_partitions: usize,
+    /// Partitions led by this broker that are being reassigned.
+    pub reassigning_partitions: usize,
+    /// Partitions led by this broker whose ISR is below `min.insync.replicas`.
+    pub under_min_isr_partitions: usize,
+    /// Partitions led by this broker whose ISR size equals `min.insync.replicas`.
+    pub at_min_isr_partitions: usize,
+    /// Local replicas whose log has failed.
+    pub offline_replicas: usize,
+    /// Local replicas with known, unrepaired corruption.
+    pub damaged_replicas: usize,
+    pub leader_count: usize,
+    pub partition_count: usize,
+    /// Partitions of the cluster without a leader, in this broker's image.
+    pub offline_partitions: usize,
+    /// The largest distance from last stable offset to high watermark among the led partitions.
+    pub last_stable_offset_lag: u64,
+    /// Fetches that wait for data.
+    pub fetch_purgatory_size: usize,
+    /// Bytes of produce requests queued in shard mailboxes.
+    pub admission_bytes: usize,
+    /// The last metadata log index that this broker has applied.
+    pub metadata_index: u64,
+    /// Number of metadata log entries by which this broker trails the controller's last reported
+    /// index.
+    pub metadata_lag: u64,
+    pub fenced: bool,
+    pub offline_log_directories: usize,
+    /// Local partition directories that the metadata does not account for (guarantee
+    /// `no-unrequested-deletion`).
+    pub stray_partitions: usize,
+    /// Strays with truncated records that may have been acknowledged (guarantee `safe-truncation`).
+    pub possible_losses: usize,
+    /// Size of the local logs of deleted topics that can be undeleted (guarantee
+    /// `complete-undelete`).
+    pub soft_deleted_bytes: u64,
+    pub journal: ottla_storage::JournalStats,
+    pub log_bytes: u64,
+    pub cleaner: CleanerGauges,
+}
+
+/// How far log compaction is behind on this broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CleanerGauges {
+    /// Compacted replicas that are corrupt, or whose last compaction pass failed.
+    pub uncleanable_partitions: usize,
+    /// The highest dirty ratio, in percent.
+    pub max_dirty_percent: u64,
+    /// The longest time by which a log exceeds `max.compaction.lag.ms`.
+    pub max_compaction_delay_ms: u64,
+}
+
+impl CleanerGauges {
+    pub(crate) fn merge(self, other: CleanerGauges) -> CleanerGauges {
+        CleanerGauges {
+            uncleanable_partitions: self.uncleanable_partitions + other.uncleanable_partitions,
+            max_dirty_percent: self.max_dirty_percent.max(other.max_dirty_percent),
+            max_compaction_delay_ms: self
+                .max_compaction_delay_ms
+                .max(other.max_compaction_delay_ms),
+        }
+    }
+}
