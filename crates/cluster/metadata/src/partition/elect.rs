@@ -88,9 +88,15 @@ fn awaits_report(record: &PartitionRecord, cx: Context<'_>) -> bool {
 
 /// Elects a leader for a leaderless partition, if any replica qualifies.
 ///
-/// Tries the ISR, the ELR, a log that contains all others after a stale leader, the longest log in
-/// the last known ELR and, if `unclean` is set, any replica. Within each group, the broker with the
-/// lowest penalty comes first, then assignment order.
+/// Takes the first of these groups that has an electable replica:
+/// 1. the ISR;
+/// 2. the ELR;
+/// 3. the logs that contain all others, if the last leader was found to lack committed records;
+/// 4. the longest logs in the last known ELR;
+/// 5. if `unclean` is set, all replicas, with the longest log first.
+///
+/// Within the first four groups, a broker that is demoted, full or in maintenance comes last, and
+/// ties go by assignment order.
 pub(super) fn elect_with(record: &mut PartitionRecord, cx: Context<'_>, unclean: bool) {
     if record.leadership.vacancy().is_none() {
         return;
