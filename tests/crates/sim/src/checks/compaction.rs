@@ -28,7 +28,7 @@ impl Checker<'_> {
             .unwrap_or_default();
         (before[0]..passes).for_each(|_| self.trace.reach("a compaction pass completed"));
         (before[1]..rereplications)
-            .for_each(|_| self.trace.reach("a compacted replica was refilled"));
+            .for_each(|_| self.trace.reach("a compacted replica was re-replicated"));
         before[1] < rereplications
     }
 

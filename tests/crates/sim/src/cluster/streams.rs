@@ -48,14 +48,14 @@ impl World {
             let Some(at) = self.nodes.iter().position(|other| other.id == leader) else {
                 continue;
             };
-            for lane in 0..2 {
-                self.call(node, at, lane);
+            for kind in 0..2 {
+                self.call(node, at, kind);
             }
         }
     }
 
-    fn call(&mut self, node: usize, leader: usize, lane: u32) {
-        let key = (leader, lane);
+    fn call(&mut self, node: usize, leader: usize, kind: u32) {
+        let key = (leader, kind);
         let not_before = self.nodes[node].call_not_before.get(&key);
         if self.nodes[node].calls.contains_key(&key)
             || not_before.is_some_and(|at| self.now < *at)
@@ -66,7 +66,7 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let Some(call) = broker.connect(self.nodes[leader].id, lane) else {
+        let Some(call) = broker.connect(self.nodes[leader].id, kind) else {
             return;
         };
         let pause = self.rng.between(20, 100) * MS;
@@ -82,7 +82,7 @@ impl World {
             Conn {
                 follower: node,
                 leader,
-                lane,
+                kind,
                 began: self.now,
                 call: Some(call),
                 uplink: None,
@@ -214,9 +214,9 @@ impl World {
                 });
                 self.reached_late(late.is_some());
                 let stream = self.conns.get(&conn);
-                if let Some(lane) = stream.and_then(|stream| stream.downlink.as_ref()) {
+                if let Some(downlink) = stream.and_then(|stream| stream.downlink.as_ref()) {
                     for message in [Some(message), late].into_iter().flatten() {
-                        lane.receive(message);
+                        downlink.receive(message);
                     }
                 }
             }
@@ -239,8 +239,8 @@ impl World {
             _ => None,
         };
         match response {
-            Some(lane) => {
-                stream.downlink = Some(lane);
+            Some(downlink) => {
+                stream.downlink = Some(downlink);
                 self.send_to_follower(conn, ToFollower::Accepted);
             }
             None => {
@@ -311,7 +311,7 @@ impl World {
         Some((
             incarnation(stream.follower),
             incarnation(stream.leader),
-            stream.lane,
+            stream.kind,
         ))
     }
 
@@ -346,7 +346,7 @@ impl World {
         stream.uplink = None;
         stream.follower_gone = true;
         let node = stream.follower;
-        let key = (stream.leader, stream.lane);
+        let key = (stream.leader, stream.kind);
         if self.nodes[node].calls.get(&key) == Some(&conn) {
             self.nodes[node].calls.remove(&key);
         }
@@ -431,10 +431,10 @@ impl World {
                 }
                 continue;
             }
-            let Some(lane) = &stream.downlink else {
+            let Some(downlink) = &stream.downlink else {
                 continue;
             };
-            match lane.take(instant) {
+            match downlink.take(instant) {
                 ToSend::Message(message) => self.send_to_follower(conn, ToFollower::Data(message)),
                 ToSend::Later(due) => {
                     let wait = due.saturating_duration_since(instant).as_micros();

@@ -26,7 +26,7 @@ pub(crate) enum ToFollower {
 pub(crate) struct Conn {
     pub(crate) follower: usize,
     pub(crate) leader: usize,
-    pub(crate) lane: u32,
+    pub(crate) kind: u32,
     pub(crate) began: Micros,
     pub(crate) call: Option<Call>,
     pub(crate) uplink: Option<Uplink>,

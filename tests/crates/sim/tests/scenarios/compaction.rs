@@ -18,8 +18,8 @@ fn a_replica_that_has_missed_expired_tombstones_copies_the_log_again() {
             cluster.kill(3);
             cluster.run_for(6 * SECOND);
             cluster.start(3);
-            cluster.wait_until("the refill", |cluster| {
-                cluster.count("a compacted replica was refilled") > 0
+            cluster.wait_until("the re-replication", |cluster| {
+                cluster.count("a compacted replica was re-replicated") > 0
             });
         });
 }
