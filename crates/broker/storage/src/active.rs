@@ -142,17 +142,20 @@ impl ActiveSegment {
     pub(crate) fn release_preallocated(&mut self) {
         let was_reserved = self.reservation.end();
         let holds_space = self.allocated.take().is_some() || was_reserved;
-        // `size` reopens the file. A truncation that finds no descriptor would fail the directory.
+        // Call `size` first, because it reopens the file without harm if descriptors have run out,
+        // whereas the same failure in the truncation could fail the directory.
         if holds_space && !self.state.failed() && self.segment.file.size().is_ok() {
             let result = self.segment.file.set_size(self.end.position);
-            // An I/O error takes the log directory offline, so later calls will report it.
+            // Ignoring an I/O error is safe: it takes the log directory offline, so later calls
+            // fail.
             let _ = self
                 .state
                 .check_write("truncate", &self.path(names::LOG), result);
         }
     }
 
-    /// Returns the space that is reserved for the tail, unless the whole segment is preallocated.
+    /// Frees the disk space that is reserved for the in-memory tail, unless the whole segment is
+    /// preallocated.
     pub(crate) fn release_reservation(&mut self) {
         if self.allocated.is_none() {
             self.release_preallocated();
@@ -231,8 +234,8 @@ impl ActiveSegment {
         u64::from(seed) % jitter
     }
 
-    /// Like [`ActiveSegment::write`], but keeps the batches, of `bytes` in all, in memory. Returns false
-    /// if they must be written instead.
+    /// Like [`ActiveSegment::write`], but buffers the batches, `bytes` in total, in the in-memory
+    /// tail. Returns false if they must be written to the file instead.
     pub(crate) fn append_to_tail(
         &mut self,
         config: &LogConfig,
@@ -339,8 +342,9 @@ impl ActiveSegment {
     pub(crate) fn publish(&mut self) {
         self.segment.publish_end(self.end);
         if self.indexes.offset_count() - self.offsets_written >= BUFFERED_ENTRIES_MAX {
-            // Errors can be ignored: indexes can be rebuilt, and a fatal error has already taken
-            // the log directory offline. After a kill, no entry may point beyond the file.
+            // Write the tail first, so that no index entry points beyond the file if the process is
+            // killed. Errors can be ignored: indexes can be rebuilt, and a fatal error has already
+            // taken the log directory offline.
             let _ = self.write_tail().and_then(|()| self.write_indexes());
         }
     }
@@ -431,7 +435,7 @@ impl ActiveSegment {
     pub(crate) fn seal(&mut self) -> Arc<Segment> {
         // Publish the final end, because readers keep this handle if the index write fails.
         self.segment.publish_end(self.end);
-        // An error takes the log directory offline.
+        // Ignoring a write error is safe, because it takes the log directory offline.
         let _ = self.write_tail();
         self.release_preallocated();
         self.push_latest_time();

@@ -1,12 +1,13 @@
-//! One compaction pass over a log, as a machine that does a bounded amount of I/O per step.
+//! One compaction pass over a log, as a state machine that does a bounded amount of I/O per step.
 //!
 //! The pass first maps the keys of the dirty range. It then filters the segments from the oldest
 //! on, merging small ones, and hands each replacement to the log's owner for the swap. A segment
 //! that would not change is not rewritten.
 //!
 //! # Invariants
-//! * The marks that allow a gap or a missing tombstone are durable before the swap that causes it,
-//!   and the clean offset rises only after every swap is durable (guarantee `crash-recovery`).
+//! * The compaction marks that permit an offset gap or a missing tombstone are durable before the
+//!   swap that causes it, and the clean offset rises only after every swap is durable (guarantee
+//!   `crash-recovery`).
 //! * A pass changes nothing after its log was truncated, closed or deleted.
 
 use std::borrow::Cow;
@@ -169,7 +170,8 @@ impl CleanPass {
             Phase::Map if has_more => self.map_chunk()?,
             Phase::Map => {
                 self.filter.keys.finish();
-                (self.phase, self.cursor) = (Phase::Filter, self.target.log_start_offset);
+                self.phase = Phase::Filter;
+                self.cursor = self.target.log_start_offset;
             }
             Phase::Filter if has_more || self.replacement.is_some() => self.filter_chunk()?,
             Phase::Filter => return self.finish(),
@@ -274,7 +276,8 @@ impl CleanPass {
         self.cursor = segment.base_offset.max(self.target.log_start_offset);
         self.filter.transactions.rewind_segment();
         let CleanTarget { shared, config, .. } = &self.target;
-        // An earlier pass may have failed halfway, and its files have the same temporary names.
+        // Complete any pending swap first: an earlier pass may have failed halfway, and its files
+        // have the same temporary names.
         self.target.derived.swap.complete(&shared.state)?;
         let create = || Replacement::create(shared, segment, config.index_interval_bytes);
         self.replacement = Some(self.if_current(create)?);

@@ -17,7 +17,7 @@ const BODY_BYTES: usize = 4 * 8;
 
 /// How far a log is compacted: `purged <= clean <= touched`, all zero if it never was.
 ///
-/// On a follower that is copying a compacted log they may lie beyond the log end.
+/// On a follower that is copying a compacted log, these offsets may lie beyond the log end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanerMarks {
     /// Expired tombstones and transaction markers may be missing below this offset.

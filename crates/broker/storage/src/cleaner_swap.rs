@@ -1,8 +1,8 @@
 //! The file changes that put a compacted segment in the place of its inputs (ADR 62).
 //!
-//! The log's owner commits the swap by renaming the output to `.swap`, and reads the output from then
-//! on. The remaining steps need syncs between them, so the cleaner's thread runs them. After a crash,
-//! recovery does (`log/recover/swap.rs`).
+//! The log's owner commits the swap by renaming the output to `.swap`, and reads the output from
+//! then on. The remaining steps need syncs between them, so the cleaner's thread runs them. After a
+//! crash, recovery runs them instead (`log/recover/swap.rs`).
 //!
 //! # Invariants
 //! * No input is removed before the `.swap` name is durable, and that name stays until the removal
@@ -39,7 +39,8 @@ impl PendingSwap {
     pub(crate) fn begin(&self, state: &DirState, dir: &Path, inputs: &[Offset]) {
         let mut steps = self.steps.lock();
         for &input in inputs {
-            // The indexes go at once, or they would count as the output's. Recovery can rebuild them.
+            // Remove the inputs' indexes at once, or recovery would use them for the output
+            // segment. It can rebuild missing indexes.
             for suffix in [names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX] {
                 let index = dir.join(names::segment_file(input, suffix));
                 if state.mark_deleted(&index).is_err() {

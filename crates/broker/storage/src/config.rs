@@ -25,8 +25,8 @@ pub struct LogConfig {
     pub retention_ms: Option<u64>,
     /// The oldest segments beyond this total are deleted; `None` keeps them.
     pub retention_bytes: Option<u64>,
-    /// `flush.messages`. 1 selects flush mode `ack`, which acknowledges records only after fsync.
-    /// Larger values select flush mode `page`, which acknowledges from the page cache.
+    /// `flush.messages`. With 1, records are acknowledged only after an fsync. With larger values,
+    /// they are acknowledged from the page cache.
     pub flush_messages: u64,
     /// `flush.ms`: how long data may stay in the page cache without an fsync.
     pub flush_ms: u64,
@@ -87,7 +87,7 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// Returns whether records are acknowledged only after fsync (flush mode `ack`).
+    /// Returns whether records are acknowledged only after an fsync (`flush.messages=1`).
     pub fn counts_flushed_only(&self) -> bool {
         self.flush_messages <= 1
     }
@@ -104,15 +104,16 @@ pub struct JournalConfig {
     pub file_bytes: usize,
     /// Maximum number of files. 0 disables the journal.
     pub files_max: usize,
-    /// A flush of more bytes than this syncs its segment, so that they are not written twice.
+    /// Pending appends of more bytes than this bypass the journal and sync their segment, so that
+    /// they are not written twice.
     pub entry_bytes_max: usize,
-    /// A segment's writeback is started each time it gains this many journaled bytes. Syncs wait
-    /// for the disk meanwhile, so small writes keep their latency low.
+    /// A segment's writeback is started each time it gains this many journaled bytes. Journal syncs
+    /// wait behind the writeback, so small amounts keep their latency low.
     pub writeback_bytes: usize,
-    /// A log keeps its tail in memory after this many small appends in a row. For fewer, reserving disk
-    /// space would cost more than it saves.
+    /// A log buffers appends in its in-memory tail after this many small appends in a row. For
+    /// fewer appends, reserving disk space would cost more than the buffer saves.
     pub tail_after_appends: u32,
-    /// Time after which the journal no longer has a copy of a record.
+    /// The maximum time for which the journal keeps a copy of a record, in milliseconds.
     pub retention_ms: u64,
 }
 
@@ -129,7 +130,8 @@ impl JournalConfig {
         }
     }
 
-    /// Limits the journal to 1/32 of a volume. A small one gets smaller files, so that it has eight.
+    /// Limits the journal to 1/32 of a volume of `volume_bytes`. On a small volume the journal
+    /// files shrink, so that eight of them fit.
     #[must_use]
     pub fn fitted_to(self, volume_bytes: u64) -> JournalConfig {
         let bytes_max = usize::try_from(volume_bytes / 32).unwrap_or(usize::MAX);
@@ -142,8 +144,9 @@ impl JournalConfig {
         }
     }
 
-    /// Returns whether a flush of `bytes` may use the journal. A log that must erase records sooner
-    /// than the journal does may not.
+    /// Returns whether appends of `bytes` may use the journal. A log may not use it if its
+    /// retention or compaction lag requires records to be erased sooner than the journal erases
+    /// them.
     pub(crate) fn accepts(&self, log: &LogConfig, bytes: usize) -> bool {
         let compacted_ms = log.compaction.and_then(|config| config.max_lag_ms);
         let deleted_ms = log

@@ -143,8 +143,8 @@ impl DerivedFiles {
         let manifest = written.txn_indexes.write(log, snapshot.offset)?;
         let ours = producer_snapshot::encode(&snapshot.producers, &manifest);
         let path = |suffix| self.dir.join(names::segment_file(snapshot.offset, suffix));
-        // An fsync delays produce responses, but the state of deleted batches cannot be rebuilt
-        // (guarantee `idempotent-writes`).
+        // Fsync the snapshot only if it has producers. An fsync delays produce responses, but the
+        // producer state of deleted batches cannot be rebuilt (guarantee `idempotent-writes`).
         if !snapshot.producers.is_empty() {
             self.state.replace_file(&path(names::PRODUCERS), &ours)?;
         } else {

@@ -6,9 +6,9 @@
 //!   `disk-failure-isolation`).
 //! * A checkpointed recovery point never exceeds the log's current flushed offset, which truncation
 //!   lowers first (guarantee `crash-recovery`).
-//! * A checkpoint that begins after a truncation has no offset from before it, even if it was given
-//!   outdated offsets for that log, or none. So any checkpoint supersedes every recovery floor
-//!   (guarantee `safe-truncation`).
+//! * A checkpoint that begins after a truncation contains no offset from before the truncation,
+//!   even if it was given outdated offsets for that log, or none. So every new checkpoint
+//!   supersedes all `recovery-floor` files (guarantee `safe-truncation`).
 //! * Checkpoints use the current log start offset, so a stale value cannot undo an acknowledged
 //!   DeleteRecords (guarantee `monotonic-offsets`).
 
@@ -70,16 +70,16 @@ impl LiveOffsets {
         self.truncations.load(Ordering::Relaxed)
     }
 
-    /// Makes checkpoints ignore the offsets that were read until now. Returns the high watermark
-    /// that one may have already.
+    /// Makes checkpoints ignore the offsets that were read before this call. Returns the highest
+    /// high watermark that a checkpoint may already contain.
     pub(crate) fn begin_truncation(&self) -> Offset {
         let submitted = self.submitted.lock();
         self.truncations.fetch_add(1, Ordering::Relaxed);
         submitted.high_watermark
     }
 
-    /// Caps the submitted offsets at `floor`, and then runs `record`. If that fails, the cap is
-    /// undone, so that the next attempt finds it necessary too.
+    /// Caps the submitted offsets at `floor`, and then runs `record`, which persists the floor. If
+    /// `record` fails, the cap is undone, so that a retry persists the floor again.
     pub(crate) fn cap_submitted(
         &self,
         floor: Offset,
@@ -90,16 +90,17 @@ impl LiveOffsets {
         record().inspect_err(|_| *self.submitted.lock() = before)
     }
 
-    /// Returns what a checkpoint may keep of the log's earlier entries.
+    /// Returns the upper limits for the log's existing checkpoint entries.
     pub(crate) fn submitted(&self) -> Submitted {
         let mut submitted = *self.submitted.lock();
         submitted.recovery_point = submitted.recovery_point.min(self.flushed());
         submitted
     }
 
-    /// Reconciles offsets that were read after that many `truncations` with the live log. Caps the
-    /// recovery point (and in flush mode `ack` the high watermark) at the flushed offset, and uses
-    /// the current log start offset. Returns `None` if the log was truncated since.
+    /// Reconciles `offsets` with the live log. `truncations` is the log's truncation count when
+    /// they were read. Caps the recovery point (and, for a topic with fsync, the high watermark) at
+    /// the flushed offset, and uses the current log start offset. Returns `None` if the log was
+    /// truncated since.
     pub(crate) fn submit(&self, offsets: Submitted, truncations: u32) -> Option<ClampedOffsets> {
         let mut submitted = self.submitted.lock();
         if truncations != self.truncations() {
@@ -158,7 +159,7 @@ pub(crate) struct DirState {
     pub(crate) files: Arc<dyn Files>,
     pub(crate) path: PathBuf,
     failed: AtomicBool,
-    /// The level in the directory's level file.
+    /// The feature level in the directory's level file.
     level: AtomicI16,
     /// Incremented after a reader has recorded damage on a log.
     pub(crate) damage_reports: AtomicU64,
@@ -167,7 +168,8 @@ pub(crate) struct DirState {
     generations: AtomicU64,
     checkpoints_begun: AtomicU64,
     checkpoints_done: AtomicU64,
-    /// Held while log start files are synced, so that no caller returns before an earlier one.
+    /// Held while log start files are synced, so that a second caller cannot return while the first
+    /// caller's syncs are still running.
     syncing_start_files: Mutex<()>,
     marks: Mutex<HashMap<(String, PartitionIndex), Arc<LiveOffsets>>>,
 }
@@ -255,9 +257,9 @@ impl DirState {
         })
     }
 
-    /// Takes the log directory offline if there was no space to remove bytes that a log has already
-    /// forgotten, as on a copy-on-write file system. The log must not be written on top of them
-    /// (guarantee `full-disk-tolerance`).
+    /// Takes the log directory offline if `removed` failed for lack of space, as a removal can on a
+    /// copy-on-write file system. The log has already dropped those bytes from its state, and must
+    /// not append after them (guarantee `full-disk-tolerance`).
     pub(crate) fn check_removal(
         &self,
         path: &Path,
@@ -270,7 +272,8 @@ impl DirState {
         self.ensure_online()
     }
 
-    /// Writes the bytes of a segment in `dir` that are only in memory. An error is like that of a sync.
+    /// Writes a segment's in-memory tail to its file in `dir`. An error takes the log directory
+    /// offline, as a failed fsync does.
     pub(crate) fn write_tail(
         &self,
         dir: &Path,
@@ -361,7 +364,7 @@ impl DirState {
         self.check_sync("sync", dir, self.files.sync_dir(dir))
     }
 
-    /// Syncs a partition directory, unless it was deleted, parked or moved meanwhile.
+    /// Syncs a partition directory, unless it was deleted, set aside or moved meanwhile.
     pub(crate) fn sync_dir_if_present(&self, dir: &Path) -> Result<(), DiskError> {
         self.ensure_online()?;
         match self.files.sync_dir(dir) {
@@ -380,7 +383,8 @@ impl DirState {
 
     /// Syncs the indexes of a sealed segment in `dir`. Recovery does not rebuild them after this.
     pub(crate) fn sync_indexes(&self, dir: &Path, base_offset: Offset) -> Result<(), DiskError> {
-        // An index file may have been deleted by retention, or could never be written.
+        // An index file may be missing: retention may have deleted it, or a full disk kept it from
+        // being written.
         let sync =
             |suffix| self.sync_if_present(&dir.join(names::segment_file(base_offset, suffix)));
         [names::OFFSET_INDEX, names::TIME_INDEX]

@@ -179,7 +179,8 @@ impl EpochFile<'_> {
         })
     }
 
-    /// Returns the lines from the third on, with `None` for one that is not an epoch and an offset.
+    /// Returns the entry lines, which start at the third line. A line that is not an epoch and an
+    /// offset yields `None`.
     pub fn lines(&self) -> impl Iterator<Item = Option<EpochLine>> {
         self.entries.clone().map(|line| {
             let (epoch, start_offset) = line.trim().split_once(' ')?;

@@ -69,7 +69,7 @@ pub enum AppendError {
     /// The process is out of file descriptors. The log is intact.
     #[error("temporarily unable to open files")]
     TooManyFiles,
-    /// See [`DiskError::Busy`].
+    /// Another operation on the partition directory must finish first. The log is intact.
     #[error("another operation on the partition directory has not finished")]
     Busy,
     /// The log directory is offline, because of this or an earlier I/O error (guarantee
@@ -186,7 +186,8 @@ pub enum ReadError {
 /// Why a compaction pass ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
-    /// The log was truncated, trimmed, reconfigured, found damaged or deleted during the pass.
+    /// During the pass, the log was truncated, reconfigured, found damaged or deleted, or retention
+    /// removed the pass's segments.
     #[error("the log changed during compaction")]
     Interrupted,
     #[error(transparent)]

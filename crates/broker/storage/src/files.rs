@@ -67,7 +67,7 @@ pub struct IoCounts {
     pub written_back_bytes: u64,
 }
 
-/// See [`Files::file_system_sync`].
+/// A function that syncs a whole file system, returned by [`Files::file_system_sync`].
 pub(crate) type FileSystemSync = Box<dyn Fn() -> io::Result<()>>;
 
 /// A guard that holds a file lock until it is dropped.
@@ -106,14 +106,15 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Fsyncs a directory, making its entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Returns a call that makes every write to the file system of `path` durable, like `syncfs`, if
-    /// the file system supports that. It reports the write errors from now on.
+    /// Returns a function that makes every write to the file system of `path` durable, like
+    /// `syncfs`, or `None` if the file system does not support that. The function reports write
+    /// errors that occur after this call.
     fn file_system_sync(&self, path: &Path) -> Option<FileSystemSync> {
         let _ = path;
         None
     }
 
-    /// Returns zeros, unless this is the file cache.
+    /// Returns the I/O counters. Only the file cache counts, so other implementations return zeros.
     fn io_counts(&self) -> IoCounts {
         IoCounts::default()
     }
@@ -161,29 +162,31 @@ pub trait File: fmt::Debug + Send + Sync {
         let _ = bytes;
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Sets disk space aside for a byte range, so that no write within it fails for lack of space. The
-    /// file's size stays the same, and a truncation ends the reservation.
+    /// Reserves disk space for a byte range, so that no write within the range fails for lack of
+    /// space. The file's size stays the same, and a truncation ends the reservation.
     ///
     /// # Errors
-    /// The file system is full, or cannot promise that.
+    /// Fails if the file system is full, or cannot guarantee the space.
     fn reserve(&self, _range: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Appends `slices` at the end of the file, `position`, but only in this process's memory. Their
-    /// space must be [reserved](File::reserve). Returns false if they must be written instead.
+    /// Appends `slices` at `position`, the end of the file, but only to the file's in-memory tail.
+    /// Their disk space must be [reserved](File::reserve). Returns false if they must be written
+    /// instead.
     ///
-    /// Every call but [`File::descriptor`] behaves as if they had been written.
+    /// Every method except [`File::descriptor`] behaves as if the slices had been written.
     fn append_to_tail(&self, _slices: &[IoSlice<'_>], _position: u64) -> bool {
         false
     }
-    /// Returns the first position that may be only in memory, if there is one.
+    /// Returns the file position at which the in-memory tail begins, or `None` if the tail is
+    /// empty.
     fn tail_position(&self) -> Option<u64> {
         None
     }
-    /// Writes the bytes that are only in memory.
+    /// Writes the in-memory tail to the file.
     ///
     /// # Errors
-    /// As for [`File::sync`].
+    /// After an error, any unsynced write may have been lost.
     fn write_tail(&self) -> io::Result<()> {
         Ok(())
     }
@@ -192,10 +195,11 @@ pub trait File: fmt::Debug + Send + Sync {
     /// # Errors
     /// After an error, any unsynced write may have been lost.
     fn sync(&self) -> io::Result<()>;
-    /// Like [`File::sync`], but slower, so that other syncs need not wait for all of this one's data.
+    /// Like [`File::sync`], but writes the data in small steps. This is slower, but other fsyncs on
+    /// the disk need not wait for all of this file's data.
     ///
     /// # Errors
-    /// The same.
+    /// After an error, any unsynced write may have been lost.
     fn sync_in_steps(&self) -> io::Result<()> {
         self.sync()
     }

@@ -198,7 +198,7 @@ impl LazyIndex {
     /// Returns the open index, or `None` if the file cannot be opened. The next call retries.
     ///
     /// # Errors
-    /// It is not open yet, and this thread may not wait for the disk.
+    /// Fails if the index is not open yet, and this thread is in non-blocking mode.
     fn get(&self, entry_bytes: usize) -> io::Result<Option<&OpenIndex>> {
         let (None, Some(file)) = (self.open.get(), &self.file) else {
             return Ok(self.open.get());
@@ -254,17 +254,17 @@ impl StoredEntries {
         known
     }
 
-    /// Drops the offset entries after the last time entry, so that those batches are scanned again.
-    /// The tail of an active `.timeindex` may be lost on its own, and with it the largest
-    /// timestamp.
+    /// Drops the offset index entries after the last time index entry, so that those batches are
+    /// scanned again. A crash can lose the end of the active `.timeindex` alone, and with it the
+    /// largest timestamp.
     pub(crate) fn limit_to_time_index(mut self) -> StoredEntries {
         let timed = self.times.last().map(|last| last.relative);
         self.offsets.retain(|entry| Some(entry.relative) <= timed);
         self
     }
 
-    /// Returns the entries for batches that start before position `size`. If the last one does not
-    /// match the segment file, returns none, so that the whole segment is scanned.
+    /// Returns the entries for batches that start before byte `size`. If the last of these entries
+    /// does not match the segment file, returns no entries, so that the whole segment is scanned.
     pub(crate) fn checked_below(
         &self,
         file: &dyn File,

@@ -1,8 +1,8 @@
 //! The parsers of a partition's files, for tools that read them without opening the log.
 //!
-//! A log reads its files through the same code. It needs to know only whether a file is valid; a
-//! tool also shows what is wrong with it, so values come back as they are stored, even invalid ones.
-//! Nothing here takes a lock or changes a file.
+//! A log reads its files through the same code, but only needs to know whether a file is valid. A
+//! tool also shows what is wrong, so these parsers return values as they are stored, even invalid
+//! values. Nothing here takes a lock or changes a file.
 
 use ottla_types::Offset;
 
@@ -22,7 +22,7 @@ pub use segment::{SegmentError, SegmentFile, SegmentScan};
 /// The format of a file in a partition directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
-    /// Record batches; see [`SegmentFile`].
+    /// A segment of record batches, read with [`SegmentFile`].
     Segment,
     /// A sequence of [`OffsetEntry`].
     OffsetIndex,
@@ -30,15 +30,15 @@ pub enum FileKind {
     TimeIndex,
     /// A sequence of [`TxnEntry`].
     TxnIndex,
-    /// See [`KafkaSnapshot`].
+    /// Kafka's producer snapshot, parsed by [`KafkaSnapshot`].
     Snapshot,
-    /// See [`parse_producers`].
+    /// Ottla's producer snapshot, parsed by [`parse_producers`].
     Producers,
-    /// See [`CleanerCheckpoint`].
+    /// The compaction progress, parsed by [`CleanerCheckpoint`].
     CleanerMarks,
-    /// See [`EpochFile`].
+    /// The leader epoch checkpoint, parsed by [`EpochFile`].
     Epochs,
-    /// See [`parse_partition_metadata`].
+    /// The topic id, parsed by [`parse_partition_metadata`].
     PartitionMetadata,
 }
 
@@ -90,18 +90,20 @@ pub fn is_quarantined(name: &str) -> bool {
     segment.is_some_and(|(_, suffix)| suffix == names::LOG)
 }
 
-/// Returns whether a file marks its directory as a partition's, which it does even without segments.
+/// Returns whether a file is `partition.metadata`, which identifies a partition directory even if
+/// it has no segments.
 pub fn is_partition_metadata(name: &str) -> bool {
     name == names::PARTITION_METADATA
 }
 
-/// Returns whether a file ties its partition to the journal, which may then have newer records than
-/// the segments. A clean shutdown leaves no such file.
+/// Returns whether a file is a journal marker, in which case the journal may have newer records
+/// than the partition's segments. A clean shutdown leaves no such file.
 pub fn is_journal_marker(name: &str) -> bool {
     names::parse_journal_marker(name).is_some()
 }
 
-/// Returns whether a directory is named `<topic>-<number>`, unlike a deleted or parked one.
+/// Returns whether a directory is named `<topic>-<number>`, unlike a deleted, stray or soft-deleted
+/// directory.
 pub fn is_partition_dir(name: &str) -> bool {
     names::split_partition_dir(name).is_some()
 }
@@ -111,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_tells_the_format_and_the_state_of_its_file() {
+    fn a_file_name_shows_the_format_and_the_state_of_the_file() {
         let name = |suffix| names::segment_file(Offset::saturating(42), suffix);
         assert_eq!(FileKind::of(&name("2.log.lost")), Some(FileKind::Segment));
         assert_eq!(FileKind::of("0.index.deleted"), Some(FileKind::OffsetIndex));

@@ -1,18 +1,18 @@
 //! The write-ahead journal of a log directory: one fsync makes the appends of many logs durable.
 //!
-//! An append goes to its segment, or to that segment's tail in memory. A commit then copies it to a
-//! pre-written journal file and syncs only that file. Segments are synced in the background, which frees
-//! the journal files for reuse (ADR 23, ADR 61, ADR 68).
+//! An append is written to its segment file, or to that segment's tail (a write buffer in memory).
+//! A journal sync then copies the batches to a preallocated journal file and fsyncs only that file.
+//! Segments are synced in the background, which frees the journal files for reuse (ADR 23, ADR 61,
+//! ADR 68).
 //!
-//! # Invariants
-//! * An entry is replayed only while its [`Link`] covers its segment, and journaled bytes do not change
-//!   while it does. So entries can be replayed in any order, any number of times (guarantee
-//!   `crash-recovery`).
-//! * A journal file is overwritten only after all segments with entries in it are synced (guarantee
-//!   `crash-recovery`).
-//! * A file is used only after the name of an empty file has recorded the number and size of all files.
-//!   So a replay notices any that is missing or shortened.
-//! * Without space in the journal, a flush syncs its segment instead of waiting.
+//! # Invariants (guarantee `crash-recovery`)
+//! * An entry is replayed only while a [`JournalMarker`] covers its segment, and the journaled
+//!   bytes of the segment do not change during that time. So entries can be replayed in any order,
+//!   any number of times.
+//! * A journal file is overwritten only after all segments with entries in that file are synced.
+//! * A journal file is used only after the number and size of all journal files are recorded in the
+//!   name of an empty file. So a replay notices a journal file that is missing or shortened.
+//! * If the journal is full, a log fsyncs its segment instead of waiting for space.
 
 mod block;
 mod buffer;
@@ -51,7 +51,7 @@ pub struct JournalStats {
     pub writes: u64,
     /// Bytes written in blocks, including padding.
     pub written_bytes: u64,
-    /// Blocks that found no space, so that their logs synced their segments instead.
+    /// How often the journal had no space for a block, so that logs synced their segments instead.
     pub overflows: u64,
 }
 
@@ -80,7 +80,7 @@ struct State {
     free: Vec<JournalFile>,
     file_count: usize,
     next_sequence: u64,
-    /// Files with a lower sequence number are erased regardless of their age.
+    /// Journal files with a sequence number below this value are erased regardless of their age.
     expired_below: u64,
     /// The segments with journaled data that is not synced.
     dirty: BTreeMap<SegmentKey, DirtySegment>,
@@ -90,26 +90,37 @@ struct State {
 
 #[derive(Debug)]
 struct JournalFile {
-    /// Each sync in progress holds another reference.
+    /// The open file. Each journal sync in progress holds another reference, which keeps the file
+    /// from being freed.
     file: Arc<Descriptors>,
-    /// Increases each time that a file is taken into use.
+    /// Orders the journal files by when their current use began. A reused file gets a new number.
     sequence: u64,
     first_write: MonotonicMs,
-    /// The end of the blocks of the latest use.
+    /// The byte position at which the blocks of the file's latest use end.
     end: usize,
-    /// The end of the blocks of the use before that.
+    /// The byte position at which the blocks of the file's previous use ended. Old data remains up
+    /// to this position until maintenance erases it.
     stale_end: usize,
 }
 
 #[derive(Debug)]
 struct DirtySegment {
     segment: Arc<LinkedSegment>,
-    /// The oldest journal file that has unsynced data of this segment.
+    /// The sequence number of the oldest journal file that has unsynced data of this segment.
     sequence: u64,
     /// Bytes journaled since the segment's writeback was last started.
     bytes: usize,
-    /// The time of its first entry since maintenance last wrote its tail.
+    /// When the segment got its first journal entry since maintenance last wrote the segment's
+    /// in-memory tail to the file.
     tail_since: Option<MonotonicMs>,
+}
+
+/// The space for one block in a journal file.
+struct ReservedBlock {
+    file: Arc<Descriptors>,
+    position: usize,
+    /// How many entries the block holds.
+    count: usize,
 }
 
 impl Journal {
@@ -130,19 +141,21 @@ impl Journal {
         self.state.lock().stats
     }
 
-    /// Returns whether the journal has a file, and otherwise has maintenance create one.
+    /// Returns whether the journal has a file to write to. The first call also asks maintenance to
+    /// start creating journal files.
     pub(crate) fn request(&self) -> bool {
         let mut state = self.state.lock();
         state.needs_maintenance |= !std::mem::replace(&mut state.is_wanted, true);
         state.file_count > 0
     }
 
-    /// Returns whether there is new work since the last call for [`Journal::maintain`].
+    /// Returns whether new work for [`Journal::maintain`] has come up since the last call.
     pub(crate) fn take_maintenance_request(&self) -> bool {
         std::mem::take(&mut self.state.lock().needs_maintenance)
     }
 
-    /// Makes the leading entries durable, as many as there is space for, and returns their number.
+    /// Writes and fsyncs as many of `entries`, from the first on, as the journal has space for.
+    /// Returns how many entries are now durable.
     pub(crate) fn write_and_sync(
         &self,
         entries: &[&JournalEntry],
@@ -153,7 +166,11 @@ impl Journal {
         let mut rest = entries;
         let mut files = Vec::<Lent>::new();
         while !rest.is_empty()
-            && let Some((file, position, count)) = self.reserve(rest, now)
+            && let Some(ReservedBlock {
+                file,
+                position,
+                count,
+            }) = self.reserve(rest, now)
         {
             let same = files.pop_if(|lent| Arc::ptr_eq(&lent.owner, &file));
             let lent = same.unwrap_or_else(|| file.lend(&*dir.files));
@@ -171,12 +188,8 @@ impl Journal {
         Ok(entries.len() - rest.len())
     }
 
-    /// Reserves one block for the leading entries. Returns its file, position and entry count.
-    fn reserve(
-        &self,
-        entries: &[&JournalEntry],
-        now: MonotonicMs,
-    ) -> Option<(Arc<Descriptors>, usize, usize)> {
+    /// Reserves one block for as many of `entries` as fit. Returns `None` if the journal is full.
+    fn reserve(&self, entries: &[&JournalEntry], now: MonotonicMs) -> Option<ReservedBlock> {
         let state = &mut *self.state.lock();
         let fit =
             |end: usize| block::fit(entries, BLOCK_BYTES_MAX.min(self.config.file_bytes - end));
@@ -201,7 +214,11 @@ impl Journal {
         state.stats.writes += 1;
         state.stats.written_bytes += bytes as u64;
         current.end += bytes;
-        Some((Arc::clone(&current.file), current.end - bytes, count))
+        Some(ReservedBlock {
+            file: Arc::clone(&current.file),
+            position: current.end - bytes,
+            count,
+        })
     }
 }
 
@@ -209,7 +226,7 @@ impl State {
     /// Starts appending to a free file. Returns false if there is none.
     fn start_file(&mut self, now: MonotonicMs) -> bool {
         self.needs_maintenance = true;
-        // Overwriting the oldest data first saves erasing it.
+        // Prefer the free file with the oldest data: overwriting that data saves erasing it.
         let free = self.free.iter().enumerate();
         let free = free.filter(|(_, file)| file.end == 0 || file.sequence >= self.expired_below);
         let oldest = free.min_by_key(|(_, file)| (file.end == 0, file.sequence));

@@ -7,22 +7,23 @@
 //! # Terms
 //! * *Log generation*: a number that changes whenever a log is opened or truncated. It identifies
 //!   stale flushes, reads and compaction passes.
-//! * *Flush mode*: `ack` acknowledges records after fsync, `page` once they are in the page cache.
-//! * *Flushed*: durable, either in a synced segment or in the directory's journal (`journal.rs`).
+//! * *Flush mode*: a topic with fsync (`flush.messages=1`) acknowledges records once they are
+//!   durable, and a topic without fsync once they are in the page cache.
+//! * *Journal*: the write-ahead log of a log directory, through which small appends to many logs
+//!   share one fsync (`journal.rs`).
+//! * *Flushed*: durable, either in a synced segment or in the journal.
 //! * *Recovery floor*: a per-partition file that caps the checkpointed offsets after a truncation,
 //!   until the next checkpoint is written.
 //!
 //! # Invariants
 //! * After a crash, the log is a prefix of the appended batches and includes every batch that was
 //!   reported as flushed (guarantee `crash-recovery`).
-//! * Recovery never silently truncates data that was durable (guarantee `crash-recovery`). Indexes,
-//!   producer snapshots and leader epoch checkpoints can be deleted and are rebuilt from the
-//!   batches (guarantee `crash-recovery`).
+//! * Recovery never silently truncates data that was durable. Indexes, producer snapshots and
+//!   leader epoch checkpoints can be deleted and are rebuilt from the batches.
 //! * A failed fsync takes the log directory offline until restart (guarantee
 //!   `disk-failure-isolation`). A write to a full disk does not (guarantee `full-disk-tolerance`).
-//! * An offset is reported as flushed only when its data and directory entries are durable
-//!   (guarantee `crash-recovery`), and only within the same log generation (guarantee
-//!   `acked-means-replicated`).
+//! * An offset is reported as flushed only when its data and directory entries are durable, and
+//!   only within the same log generation (guarantee `acked-means-replicated`).
 //!
 //! Start with [`LogDir`], then [`Log`]. Tools that only read files use [`inspect`].
 
@@ -55,8 +56,8 @@ mod segment;
 mod txn_index;
 
 pub mod inspect;
-// Not behind a Cargo feature, which would compile every dependent crate twice for tests. The linker
-// drops the unused code.
+// The `testing` module is not behind a Cargo feature, which would compile every dependent crate
+// twice for tests. The linker drops the unused code.
 pub mod testing;
 #[cfg(test)]
 mod tests;

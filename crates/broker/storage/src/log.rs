@@ -1,8 +1,9 @@
 //! A partition log and its single writer.
 //!
-//! Each part of the state is a type of its own, which knows nothing of [`Log`]. This file has the
-//! queries and the access to producer state. `append`, `commit`, `flush`, `truncate` and `cleanup` order the
-//! steps of the changes that involve several parts, and `open` assembles the parts.
+//! Each part of the log's state has its own type, which does not depend on [`Log`]. This file has
+//! the queries and the access to producer state. The modules `append`, `journal_sync`, `flush`,
+//! `truncate` and `cleanup` coordinate changes that involve several parts, and `open` assembles the
+//! parts.
 //!
 //! # Invariants
 //! * `log_start_offset <= flushed_offset <= log_end_offset`, except that the log start offset may
@@ -122,7 +123,8 @@ impl Log {
         self.flushed
             .set_counts_flushed_only(config.counts_flushed_only());
         if !config.counts_flushed_only() {
-            // An error takes the log directory offline, so later calls will report it.
+            // Ignoring a write error is safe: it takes the log directory offline, so later calls
+            // fail.
             let _ = self.write_unflushed();
         }
         self.config = config;
@@ -151,18 +153,18 @@ impl Log {
         self.segments.size_bytes()
     }
 
-    /// Includes the active segment.
+    /// Returns the number of segments, including the active segment.
     pub fn segment_count(&self) -> usize {
         self.segments.sealed().len() + 1
     }
 
-    /// While set, an append starts no segment because of `segment.ms` or a full index.
-    /// [`Log::maybe_roll`] still does.
+    /// While `is_held` is true, appends do not roll the segment because of `segment.ms` or a full
+    /// index. [`Log::maybe_roll`] still rolls a segment that is older than `segment.ms`.
     pub fn hold_early_rolls(&mut self, is_held: bool) {
         self.segments.hold_early_rolls(is_held);
     }
 
-    /// See [`Log::hold_early_rolls`].
+    /// Returns whether rolls for age or a full index are suspended by [`Log::hold_early_rolls`].
     pub fn holds_early_rolls(&self) -> bool {
         self.segments.holds_early_rolls()
     }
@@ -182,8 +184,8 @@ impl Log {
         self.reader().damage()
     }
 
-    /// Returns the older part of what was appended since the last call, once there is enough of it.
-    /// A compacted log returns nothing, because the cleaner will read it.
+    /// Returns the byte ranges, at least 2 MiB behind the log end, that can now be dropped from the
+    /// page cache. Returns `None` for a compacted log, because the cleaner will read those bytes.
     pub fn take_old_pages(&mut self) -> Option<OldPages> {
         self.pages.advance(&self.segments, &self.config)
     }
@@ -231,7 +233,7 @@ impl Log {
         self.producers.current().forgotten.has_unknown_ids() && !self.knows_producer(producer_id)
     }
 
-    /// Returns the state of one producer, without what was imported.
+    /// Returns the state of one producer, ignoring batches that were imported from another cluster.
     pub fn producer(&self, producer_id: i64) -> Option<ActiveProducer> {
         self.producers
             .describe_own(producer_id, self.imported_end())
@@ -247,7 +249,7 @@ impl Log {
         self.producers.current().len()
     }
 
-    /// Returns whether [`Log::expire_producers`] has anything to look at.
+    /// Returns whether the log has any producer state that [`Log::expire_producers`] could expire.
     pub fn has_producers(&self) -> bool {
         !self.producers.current().is_empty()
     }
@@ -261,9 +263,9 @@ impl Log {
             .expire(&self.segments, now, time, expiration_ms)
     }
 
-    /// Forgets the least recently active producers if more than `max` have no open transaction. It
-    /// then takes a snapshot, so that recovery does not load them again. Returns their number, plus
-    /// the number that appends have evicted since the last call.
+    /// Evicts the least recently active producers if more than `max` have no open transaction, and
+    /// then takes a snapshot, so that recovery does not load them again. Returns the number of
+    /// evicted producers, including those that appends have evicted since the last call.
     pub fn evict_producers(&mut self, max: usize) -> usize {
         self.producers.evict(&self.segments, max)
     }
@@ -274,9 +276,9 @@ impl Log {
         self.producers.begin_snapshot_interval(&self.segments);
     }
 
-    /// Declares the batches up to this leader epoch as imported. Their producer ids may be another
-    /// cluster's, so they make no new batch a duplicate and fence no producer (guarantee
-    /// `ids-never-reused`).
+    /// Declares that the batches up to this leader epoch were imported by a mirror or a restore.
+    /// Their producer ids may belong to another cluster, so they are ignored when new batches are
+    /// checked for duplicates and fenced epochs (guarantee `ids-never-reused`).
     pub fn set_imported_epoch(&mut self, epoch: Option<LeaderEpoch>) {
         self.producers.set_imported_epoch(epoch);
     }
@@ -300,12 +302,14 @@ impl Log {
         self.producers.current().open_transactions()
     }
 
-    /// Returns the same value as [`crate::LogReader::aborted_version`].
+    /// Returns the version of the log's list of aborted transactions, the same value as
+    /// [`crate::LogReader::aborted_version`].
     pub fn aborted_version(&self) -> u64 {
         self.shared.aborted.version()
     }
 
-    /// Returns whether the producer state matches the log. If not, no record is stable.
+    /// Returns whether the producer state matches the log. While it does not, the last stable
+    /// offset stays at the log start offset.
     pub fn has_producer_state(&self) -> bool {
         !self.producers.is_stale()
     }
@@ -315,7 +319,7 @@ impl Log {
     /// `idempotent-writes`, `read-committed-isolation`).
     ///
     /// # Errors
-    /// The log still cannot be read. It has no stable records until it can.
+    /// Fails if the log still cannot be read. `read_committed` consumers get no records until then.
     pub fn ensure_producer_state(&mut self) -> Result<(), DiskError> {
         self.retry_producer_rebuild()?;
         if self.producers.is_stale() {
@@ -329,21 +333,25 @@ impl Log {
         Ok(())
     }
 
-    /// Returns whether the log is empty and should get its leader's [`Log::producers_below_start`].
+    /// Returns whether the log is empty and lacks the producer state of the records below its
+    /// start. The leader then sends its [`Log::producers_below_start`].
     pub fn needs_producers(&self) -> bool {
         self.producers.needs_handover(&self.segments)
     }
 
-    /// Encodes what a replica cannot learn about the producers from the batches of this log.
+    /// Encodes the producer state of the records below the log start offset, which a new replica
+    /// cannot rebuild from the batches that it copies.
     pub fn producers_below_start(&self) -> Vec<u8> {
         self.producers.encode_handover(self.start.offset())
     }
 
-    /// Takes over the result of [`Log::producers_below_start`] in a log that is empty at that start.
-    /// It is durable on return, because the replica may join the ISR without another flush.
+    /// Installs the leader's [`Log::producers_below_start`] in an empty log with the same start
+    /// offset. The state is durable on return, because the replica may join the ISR without another
+    /// flush.
     ///
     /// # Errors
-    /// The snapshot cannot be written. The log then still needs the state.
+    /// Fails if the snapshot cannot be written. The log then still needs the leader's producer
+    /// state.
     pub fn adopt_producers(&mut self, encoded: &[u8]) -> Result<(), LogError> {
         if self.size_bytes() == 0
             && let Some((producers, _)) = producer_snapshot::decode(encoded)
@@ -354,7 +362,8 @@ impl Log {
                 producers,
                 is_rewrite: false,
             };
-            // Even a failure may leave a file, which a truncation must remove.
+            // Register the snapshot first: even a failed write may leave a file, which a truncation
+            // must remove.
             self.producers.add_snapshot(offset);
             self.derived
                 .write_snapshot(&self.shared, self.generation, &snapshot)?;
@@ -363,7 +372,8 @@ impl Log {
             self.producers
                 .on_snapshot_durable(&self.dir, &self.segments, offset)?;
         }
-        // Asking again would not help if the leader has nothing that this release can read.
+        // Stop asking for the producer state even if it could not be decoded: the leader would only
+        // send the same bytes again.
         self.producers.clear_missing();
         Ok(())
     }
@@ -373,7 +383,8 @@ impl Log {
         self.derived.retire();
     }
 
-    /// Runs `rename` on the partition directory, and retires the log if that succeeds.
+    /// Runs `rename` on the partition directory. If that succeeds, in-flight flushes and compaction
+    /// no longer write to the directory.
     pub(crate) fn retire_after<E>(&self, rename: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
         self.derived.retire_after(rename)
     }
@@ -400,15 +411,17 @@ impl Log {
 
     fn ensure_writable(&mut self) -> Result<(), DiskError> {
         if self.segments.is_detached() {
-            // The interrupted truncation must be repeated first. Its cause may be a full disk, but
-            // `NoSpace` would pause the whole directory.
+            // An interrupted truncation must be repeated before the log accepts writes. Return
+            // `Busy` even if a full disk interrupted it, because `NoSpace` would pause the whole
+            // log directory.
             return Err(DiskError::Busy);
         }
         self.dir.state().ensure_online()?;
         self.retry_producer_rebuild()
     }
 
-    /// Retries a failed rebuild. A damaged log stays stale, and can follow until it is repaired.
+    /// Retries a failed rebuild of the producer state. A damaged log keeps its stale producer
+    /// state, and can still append as a follower until it is repaired.
     fn retry_producer_rebuild(&mut self) -> Result<(), DiskError> {
         if !self.producers.is_stale() || self.damage().is_some() {
             return Ok(());

@@ -102,7 +102,8 @@ pub struct LogDir {
     new_logs: new_logs::NewLogs,
     reservations: NameReservations,
     parking: parked::Parking,
-    /// See [`LogDir::ensure_not_swapped`]. Searched for at most once.
+    /// The partition directories that hold another partition's log, found by at most one search.
+    /// See [`LogDir::ensure_not_swapped`].
     misplaced: OnceLock<BTreeMap<Key, String>>,
     probe: probe::Probe,
     lock: Box<dyn Lock>,
@@ -121,7 +122,7 @@ impl LogDir {
         LogDir::open_one_of(1, path, node_id, files)
     }
 
-    /// Returns the totals since this directory was opened.
+    /// Returns the I/O counters since this directory was opened.
     pub fn io_counts(&self) -> crate::IoCounts {
         self.state.files.io_counts()
     }
@@ -140,7 +141,8 @@ impl LogDir {
         let state = Arc::new(DirState::one_of(count, files, path.to_owned()));
         state.check_read("create", path, state.files.create_dir(path))?;
         for parent in path.ancestors().skip(1) {
-            // A parent that this user may not open was not created by it.
+            // Ignore errors: if this user may not open a parent directory, this process did not
+            // create it, so it needs no sync.
             let _ = state.files.sync_dir(parent);
         }
         let lock_path = path.join(meta::LOCK);
@@ -194,7 +196,8 @@ impl LogDir {
         Ok((dir, opened))
     }
 
-    /// Writes and syncs one page of a file without a name. The caller measures how long that takes.
+    /// Tests the disk by writing and syncing one page of an unlinked file. The caller measures how
+    /// long that takes.
     ///
     /// # Errors
     /// The disk is full, or has failed, which takes the directory offline (guarantee
@@ -203,7 +206,8 @@ impl LogDir {
         self.probe.run(&self.state)
     }
 
-    /// Creates as many files as a new log needs, and removes them again.
+    /// Tests whether a new log could be created, by creating and removing as many files as a log
+    /// needs.
     ///
     /// # Errors
     /// `NoSpace` without inodes, and `TooManyFiles` without descriptors.
@@ -232,7 +236,8 @@ impl LogDir {
         self.state.fail("sync", self.path(), &error);
     }
 
-    /// Returns how often readers have found damage, so that owners need not poll every log for it.
+    /// Returns how often readers have found damage in this directory. A shard checks its logs for
+    /// damage only when this number changes.
     pub fn damage_reports(&self) -> u64 {
         self.state.damage_reports.load(Ordering::SeqCst)
     }

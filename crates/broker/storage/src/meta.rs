@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_small_files_round_trip() {
+    fn the_metadata_files_of_a_log_directory_round_trip() {
         let meta = MetaProperties {
             cluster_id: Some("abc".to_owned()),
             formation_id: Uuid::from_u128(9),

@@ -134,7 +134,8 @@ pub(crate) fn stray_dir(topic: &str, partition: PartitionIndex, unique: &str) ->
     former_dir(topic, partition, unique, STRAY_DIR)
 }
 
-/// Formats `<topic>-<partition>.<topic id>-soft_deleted`, shortening the topic to fit a file name.
+/// Formats a soft-deleted log's directory name, `<topic>-<partition>.<topic id>-retained`,
+/// shortening the topic to fit a file name.
 pub(crate) fn soft_deleted_dir(topic: &str, id: PartitionId) -> String {
     let unique = id.topic_id.uuid().simple().to_string();
     former_dir(topic, id.partition, &unique, SOFT_DELETED_DIR)
@@ -146,12 +147,13 @@ pub(crate) fn future_dir(topic: &str, id: PartitionId) -> String {
     former_dir(topic, id.partition, &unique, FUTURE_DIR)
 }
 
-/// Parses `<topic>-<partition>.<topic id>-soft_deleted`. A long topic name is returned truncated.
+/// Parses a soft-deleted log's directory name, `<topic>-<partition>.<topic id>-retained`. A long
+/// topic name is returned truncated.
 pub(crate) fn parse_soft_deleted_dir(name: &str) -> Option<(&str, PartitionId)> {
     parse_dir_with_id(name, SOFT_DELETED_DIR)
 }
 
-/// Like [`parse_soft_deleted_dir`], for the copy that a move fills.
+/// Parses `<topic>-<partition>.<topic id>-future`, the copy that a move between disks fills.
 pub(crate) fn parse_future_dir(name: &str) -> Option<(&str, PartitionId)> {
     parse_dir_with_id(name, FUTURE_DIR)
 }
@@ -211,7 +213,7 @@ pub(crate) struct JournalSize {
     pub(crate) file_bytes: usize,
 }
 
-/// What the name of one of a journal's files says.
+/// The kind of a journal's file, as its name shows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum JournalName {
     /// The file with this number, which holds blocks.
@@ -224,7 +226,7 @@ pub(crate) fn journal_size_file(id: u64, JournalSize { files, file_bytes }: Jour
     format!("{JOURNAL_PREFIX}{id:016x}.{files}x{file_bytes}")
 }
 
-/// Returns the journal id and the rest of the name.
+/// Parses the name of a journal's file. Returns the journal id and the kind of the file.
 pub(crate) fn parse_journal_file(name: &str) -> Option<(u64, JournalName)> {
     let mut parts = name.strip_prefix(JOURNAL_PREFIX)?.splitn(2, 'x');
     let (id, number) = parse_journal_id_and_number(parts.next()?)?;
@@ -239,12 +241,13 @@ pub(crate) fn parse_journal_file(name: &str) -> Option<(u64, JournalName)> {
     Some((id, rest))
 }
 
-/// Returns the name of the file that links a segment to its entries in a journal.
+/// Formats the name of a journal marker, the empty file that ties segments to their journal
+/// entries.
 pub(crate) fn journal_marker(base_offset: Offset, id: u64, number: u64) -> String {
     segment_file(base_offset, &format!("{LINK_INFIX}{id:016x}.{number}"))
 }
 
-/// Returns the base offset, journal id and link number in the name of a link.
+/// Parses the name of a journal marker. Returns its base offset, journal id and marker number.
 pub(crate) fn parse_journal_marker(name: &str) -> Option<(Offset, u64, u64)> {
     let (base_offset, suffix) = parse_segment_file(name)?;
     let (id, number) = parse_journal_id_and_number(suffix.strip_prefix(LINK_INFIX)?)?;
@@ -305,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_deleted_directory_fits() {
+    fn the_name_of_a_deleted_directory_stays_within_the_file_name_limit() {
         let unique = "0".repeat(32);
         let name = deleted_dir(&"t".repeat(249), PartitionIndex(123_456), &unique);
         assert!(name.len() <= 255 && is_deleted_dir(&name) && is_inactive_dir(&name));

@@ -2,7 +2,8 @@
 
 use std::panic::resume_unwind;
 
-/// The fewest items that are worth a thread. The simulator has fewer, and so stays deterministic.
+/// The minimum number of items that are worth a thread. The simulator always has fewer items, so it
+/// stays single-threaded and deterministic.
 const ITEMS_PER_THREAD_MIN: usize = 512;
 const THREADS_MAX: usize = 8;
 

@@ -24,7 +24,8 @@ const ENTRY: usize = 31;
 /// Size in bytes of a batch entry in a `.producers` file.
 const BATCH: usize = 24;
 
-/// Stands in the place of a producer id at the start of a range of forgotten ids.
+/// In a `.producers` file, this value in place of a producer id introduces a range of forgotten
+/// ids.
 const FORGOTTEN: i64 = -1;
 
 /// A producer with its last batch, as a `.snapshot` file stores it.
@@ -32,11 +33,12 @@ const FORGOTTEN: i64 = -1;
 pub struct ProducerEntry {
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// -1 if the producer has no batch, and so is `last_offset`.
+    /// The last sequence number of the last batch. This and `last_offset` are -1 if the producer
+    /// has no batch.
     pub last_sequence: i32,
     pub last_offset: i64,
     pub offset_delta: i32,
-    /// In epoch milliseconds.
+    /// The timestamp of the producer's last batch, in milliseconds since the Unix epoch.
     pub last_timestamp: i64,
     /// -1 if the producer has no transaction marker.
     pub coordinator_epoch: i32,
@@ -143,7 +145,7 @@ impl KafkaSnapshot<'_> {
     /// Checks that the file has the number of producers that its header announces.
     ///
     /// # Errors
-    /// It has more or fewer bytes than those take.
+    /// Fails if the file has more or fewer bytes than that number of entries needs.
     pub fn check_count(&self) -> Result<(), SnapshotError> {
         let count = self.count;
         let size_bytes = self.entries.len();
@@ -241,7 +243,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<(Producers, Manifest)> {
     Some((producers, manifest))
 }
 
-/// Returns the producers of a `.producers` file, in file order. Only the CRC checks what follows them.
+/// Returns the producers of a `.producers` file, in file order. The sections after the producers
+/// are not parsed, only covered by the CRC.
 ///
 /// # Errors
 /// The file is corrupt, or was written by a newer version.
@@ -396,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_file_keeps_the_newest_batch() {
+    fn a_kafka_snapshot_keeps_only_the_newest_batch_of_each_producer() {
         let producers = sample_producers();
         let decoded = decode_kafka(&encode_kafka(&producers)).unwrap();
         assert_eq!(decoded.len(), 3);

@@ -38,8 +38,9 @@ pub(crate) use transactions::{Completed, UnstableTransactions};
 /// empty after it has grown, and an allowance for the copies that snapshots make.
 pub const PRODUCER_BYTES: usize = 400;
 
-/// The number of id ranges for evicted producers is a sixteenth of the tracked ones, within these
-/// bounds. The first batch of each producer is compared with all ranges.
+/// Evicted producer ids are remembered in a limited number of ranges: a sixteenth of the maximum
+/// number of tracked producers, within these bounds. The first batch of each producer is compared
+/// with all ranges.
 const RANGES_MIN: usize = 16;
 const RANGES_MAX: usize = 1024;
 
@@ -89,8 +90,8 @@ impl Producers {
         self.producers.insert(id, producer);
     }
 
-    /// Returns a producer, unless all that is known of it was imported and is complete (guarantee
-    /// `ids-never-reused`).
+    /// Returns a producer's state, unless the producer has only imported batches (below
+    /// `imported_end`) and no open transaction (guarantee `ids-never-reused`).
     pub(crate) fn own(&self, id: i64, imported_end: i64) -> Option<&Producer> {
         self.producers.get(&id).filter(|producer| {
             imported_end == 0
@@ -105,7 +106,8 @@ impl Producers {
         }
         match self.own(header.producer_id, imported_end) {
             Some(producer) => match producer.check(header, imported_end) {
-                // A follower that had dropped the producer knows only the batches since.
+                // The batch may be an old retry: a replica that once evicted this producer knows
+                // only the batches written since.
                 SequenceVerdict::OutOfOrder { expected }
                     if header.base_sequence < expected
                         && self.forgotten.contains(header.producer_id) =>
@@ -182,15 +184,17 @@ impl Producers {
         self.unstable = scanned.unstable;
     }
 
-    /// Returns the state without the batches and markers from `offset` on, and without transactions.
-    /// Applying those batches leads to this state again.
+    /// Returns the producer state without the batches and markers from `offset` on, and without
+    /// transactions. Applying those batches to the result gives this state again.
     pub(crate) fn below(&self, offset: Offset) -> Producers {
         let mut below = Producers {
             forgotten: self.forgotten.clone(),
             ..Producers::default()
         };
         for (id, mut producer) in self.producers.clone() {
-            // Without a batch, an entry expects sequence 0. An unknown producer may start anywhere.
+            // Leave out a producer whose known batches all lie at or above `offset` and do not
+            // start at sequence 0. An entry without batches would expect sequence 0, whereas an
+            // unknown producer may start at any sequence.
             let oldest = producer.batches().first();
             if oldest.is_some_and(|batch| {
                 batch.last_offset >= offset.get() && batch.first_sequence() != 0
@@ -222,7 +226,8 @@ impl Producers {
             return producer
                 .is_some_and(|producer| producer.last_marker() == Some(header.base_offset));
         }
-        // A replica that copies the log from offset 0 learns of a forgotten producer only from these.
+        // Keep the headers of a forgotten producer's batches: a replica that copies the log from
+        // offset 0 learns of the producer only from them.
         let tracked = self.producers.get(&header.producer_id);
         if tracked.is_none_or(|producer| producer.batches().len() < BATCHES_KEPT)
             && self.forgotten.covers_epoch_of(header)

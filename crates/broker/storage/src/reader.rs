@@ -40,8 +40,8 @@ mod timestamps;
 pub use damage::Damage;
 pub use scrub::LogScrub;
 
-/// The largest batch that a log may be given. A timestamp lookup loads a whole batch, and takes a
-/// larger one for damage.
+/// The largest batch that may be appended to a log. A timestamp lookup loads a whole batch, and
+/// treats a larger batch as corruption.
 pub const BATCH_BYTES_MAX: usize = 256 << 20;
 
 use damage::CorruptBatch;
@@ -122,8 +122,9 @@ pub struct LogSlice {
 }
 
 impl LogSlice {
-    /// Returns whether the slice is in the active segment, whose data was validated on append and
-    /// is usually still in the page cache, and no read has found an earlier part of it evicted.
+    /// Returns whether the slice can be sent without a CRC check: it is in the active segment,
+    /// beyond any part known to have left the page cache, so its bytes are those that were
+    /// validated on append.
     pub fn is_newest(&self) -> bool {
         self.is_newest
     }
@@ -172,7 +173,8 @@ impl LogSlice {
     /// # Errors
     /// The file cannot be read or was truncated.
     pub fn read(&self) -> io::Result<Bytes> {
-        // A failed attempt would make the kernel read all of it, out of turn.
+        // Check the page cache first: a failed non-blocking read would still make the kernel read
+        // the whole slice, bypassing the queue for disk reads.
         if self.len > SMALL_READ_BYTES && !may_wait() && !self.is_cached(0..self.len) {
             return Err(io::ErrorKind::WouldBlock.into());
         }

@@ -32,8 +32,8 @@ pub(crate) struct Segment {
     /// The end offset relative to the base offset (high 32 bits) and the end position (low 32
     /// bits).
     end: AtomicU64,
-    /// Pages below this position are known to have been evicted. Those that are cached now may have
-    /// been read ahead from the disk, unchecked.
+    /// Pages below this position are known to have left the page cache at some time. If they are
+    /// cached now, they may have been read ahead from the disk without a CRC check.
     pub(crate) evicted_end: AtomicU64,
 }
 

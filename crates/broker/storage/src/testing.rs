@@ -62,7 +62,8 @@ pub struct FailedReads {
 }
 
 impl Faults {
-    /// Returns whether even the changes that free space, or need none in place, fail.
+    /// Returns whether the simulated disk refuses even changes that free space or overwrite in
+    /// place.
     fn refuses_all_changes(&self) -> bool {
         self.copy_on_write && self.space_left == Some(0)
     }

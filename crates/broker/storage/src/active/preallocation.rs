@@ -1,12 +1,13 @@
 //! Limits the space that the active segments of one log directory preallocate.
 //!
-//! That space is in no quota and no log's size, and a one-byte record claims a whole segment of it.
+//! Preallocated space counts towards no quota and no log's size, and a one-byte record makes a log
+//! preallocate a whole segment.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use crate::dir_state::DirState;
 
-/// Together, the segments preallocate at most the free space divided by this.
+/// The active segments together preallocate at most the disk's free space divided by this number.
 const FREE_SPACE_DIVISOR: u64 = 25;
 
 /// A share of the directory's budget, which is returned on drop.
@@ -38,7 +39,7 @@ mod tests {
     use crate::testing::{Faults, MemFiles};
 
     #[test]
-    fn the_budget_is_shared_and_returned() {
+    fn segments_share_the_preallocation_budget_and_return_it_on_drop() {
         let files = MemFiles::new();
         files.set_faults(Faults {
             space_left: Some(2_500),

@@ -1,5 +1,5 @@
-//! Reserves disk space for a segment's tail, so that a full disk still fails an append before its
-//! acknowledgement (guarantee `full-disk-tolerance`).
+//! Reserves disk space for a segment's in-memory tail, so that a full disk still fails an append
+//! before it is acknowledged (guarantee `full-disk-tolerance`).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,24 +8,26 @@ use super::preallocation::Preallocation;
 use crate::dir_state::DirState;
 use crate::files::File;
 
-/// Each reservation is an eighth of the segment so far, within these bounds. Small ones would
-/// fragment a large file.
+/// Each reservation is an eighth of the segment's current size, within these bounds. Small
+/// reservations would fragment a large file.
 const STEP_BYTES_MIN: u64 = 256 << 10;
 const STEP_BYTES_MAX: u64 = 4 << 20;
 
-/// The space beyond the end of an active segment.
+/// The disk space that is reserved beyond the end of an active segment.
 #[derive(Debug, Default)]
 pub(super) enum Reservation {
     #[default]
     None,
     /// No write below `end` can fail for lack of space.
     Held { end: u64, _charge: Preallocation },
-    /// The last attempt failed. The next waits until the segment has grown beyond `until`.
+    /// The last attempt to reserve space failed. The next attempt waits until the segment has grown
+    /// beyond `until`.
     Refused { until: u64 },
 }
 
 impl Reservation {
-    /// Returns whether `range` is reserved, after an attempt to reserve it if one is due.
+    /// Returns whether disk space is reserved for the byte `range`. Tries to reserve it if needed,
+    /// unless a recent attempt has failed.
     #[inline]
     pub(super) fn cover(
         &mut self,

@@ -1,4 +1,4 @@
-//! The cleaner's rules for a log that is stored elsewhere: the caller reads and writes the batches.
+//! The cleaner's rules for a remote log. The caller reads and writes the batches.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -8,13 +8,15 @@ use ottla_types::{Offset, TimeBounds, WallClockMs};
 use super::{filter::Filter, key_map::KeyMap, transactions::Transactions};
 use crate::{aborted::AbortedTransaction, config::CompactionConfig, producers::Producers};
 
-/// One pass. Call [`Compactor::map`] for the batches of the dirty range, [`Compactor::finish_map`],
-/// and then [`Compactor::filter`] for all batches of the log, each time in offset order.
+/// One compaction pass over a remote log. Call [`Compactor::map`] for the batches of the dirty
+/// range, then [`Compactor::finish_map`], and then [`Compactor::filter`] for all batches of the
+/// log, each time in offset order.
 #[derive(Debug)]
 pub struct Compactor(Filter);
 
 impl Compactor {
-    /// `aborted` must have all aborted transactions that overlap `dirty`. Clients must not know `secret`.
+    /// Starts a pass. `aborted` must list all aborted transactions that overlap `dirty`. `secret`
+    /// keys the hash of record keys, and must be unknown to clients.
     pub fn new(
         dirty: Range<Offset>,
         aborted: &[AbortedTransaction],
@@ -41,7 +43,7 @@ impl Compactor {
         })
     }
 
-    /// Returns the offset below which the pass cleans. It falls when the key map is full.
+    /// Returns the offset below which the pass compacts. It is lowered when the key map fills up.
     pub fn end(&self) -> Offset {
         self.0.dirty.end
     }
@@ -59,8 +61,8 @@ impl Compactor {
         self.0.keys.finish();
     }
 
-    /// Returns what is left of a batch: borrowed if all, `None` if nothing. One that `ends_segment`
-    /// keeps at least its header.
+    /// Returns what remains of a batch: borrowed if it is unchanged, and `None` if it is removed.
+    /// If `ends_segment` is true, at least the batch header remains.
     ///
     /// # Errors
     /// The batch's records cannot be decoded, or what is left of them cannot be encoded.

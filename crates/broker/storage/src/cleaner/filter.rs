@@ -33,7 +33,8 @@ pub(super) struct Filter {
     pub(super) new_horizon: WallClockMs,
     /// Tombstones and markers from this offset on are kept, whatever their horizon.
     pub(super) purge_end: Offset,
-    /// `None` if no replica derives leader epochs from the result.
+    /// The log's leader epochs, whose last batches must keep their headers. `None` if no replica
+    /// derives leader epochs from the result, as for a remote log.
     pub(super) epochs: Option<EpochCache>,
     pub(super) producers: Producers,
     pub(super) transactions: Transactions,
@@ -90,7 +91,8 @@ impl Filter {
         Ok(Some(retained))
     }
 
-    /// Returns whether a replica needs this batch to derive offsets, epochs or producer state.
+    /// Returns whether the header of an emptied batch must be kept, because replicas derive a
+    /// segment's end, a leader epoch's end or producer state from it.
     fn needs_header(&self, header: &BatchHeader, ends_segment: bool) -> bool {
         let ends_epoch = self
             .epochs

@@ -5,7 +5,8 @@ use siphasher::sip128::SipHasher24;
 
 use ottla_types::Offset;
 
-/// Peak memory for one bucket: the entry and its control byte, and half as much while growing.
+/// The peak memory per hash table bucket: the entry and its control byte, plus half of that for the
+/// old table while the table grows.
 const BUCKET_BYTES: usize = (size_of::<Entry>() + 1) * 3 / 2 + 1;
 
 /// 96 bits of a key's keyed hash, and the key's latest record.
@@ -29,7 +30,8 @@ pub(super) struct KeyMap {
 }
 
 impl KeyMap {
-    /// `secret` must be unpredictable: a client that knew it could make two keys collide.
+    /// Creates an empty map of at most `bytes_max` bytes. `secret` must be unpredictable: a client
+    /// that knew it could make two keys collide.
     pub(super) fn new(secret: &[u8; 16], bytes_max: usize) -> KeyMap {
         // The table has a power of two of buckets and fills seven eighths of them.
         let buckets = 1 << (bytes_max / BUCKET_BYTES).max(8).ilog2();

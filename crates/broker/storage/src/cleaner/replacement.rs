@@ -106,8 +106,8 @@ impl Replacement {
         Ok(len)
     }
 
-    /// Writes the indexes and makes all three files durable, along with the earlier changes to the
-    /// directory: neither a journal link nor an earlier `.swap` file may cover the inputs after a crash.
+    /// Writes the indexes and makes all three files durable. Also syncs the directory, so that
+    /// after a crash no outdated journal marker or `.swap` file covers the input segments.
     pub(super) fn complete(&self) -> Result<(), CleanError> {
         for (file, entries) in self
             .index_files
@@ -127,7 +127,7 @@ impl Replacement {
     /// Commits the swap, and returns the segment that the log reads from now on. Syncs nothing.
     ///
     /// # Errors
-    /// The inputs stay in use.
+    /// Fails if the output cannot be renamed. The input segments then stay in use.
     pub(crate) fn commit(&self, derived: &DerivedFiles) -> Result<Segment, DiskError> {
         let Shared { state, dir, .. } = &*self.shared;
         if active(Mutant::SwapNotAtomic) {

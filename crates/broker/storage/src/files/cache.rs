@@ -52,11 +52,12 @@ struct Cache {
     logged_full: Once,
     operations: AtomicU64,
     written_back_bytes: AtomicU64,
-    /// The size of the tails of all handles.
+    /// The total size of the in-memory tails of all handles.
     tail_bytes: Arc<AtomicUsize>,
 }
 
-/// The handles that have a descriptor, and the one at which the next eviction starts.
+/// The state of the CLOCK algorithm: the handles that have a descriptor, and the handle at which
+/// the next eviction starts.
 #[derive(Default)]
 struct Clock {
     open: BTreeMap<HandleId, Weak<Handle>>,
@@ -111,7 +112,8 @@ impl Cache {
         })
     }
 
-    /// Writes the tails of the handles at `path`, which another handle of that file would not see.
+    /// Writes the in-memory tails of all handles at `path`, because a new handle of that file would
+    /// not see them.
     fn write_tails_at(&self, path: &Path) -> io::Result<()> {
         if self.tail_bytes.load(Ordering::Relaxed) == 0 {
             return Ok(());
@@ -172,7 +174,8 @@ impl Files for CachedFiles {
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let Cache { paths, files, .. } = &*self.0;
         self.0.count_operation();
-        // Even a removal that fails may have removed some of the files.
+        // Unregister the handles even if the removal fails, because it may have removed some of the
+        // files.
         paths.remove(path, || Ok(files.remove_dir_all(path)))?
     }
 

@@ -125,7 +125,8 @@ impl Files for OsFiles {
     }
 
     fn file_system_sync(&self, path: &Path) -> Option<super::FileSystemSync> {
-        /// Others, such as FUSE, may ignore `syncfs`.
+        /// The file systems that are known to honor `syncfs`. Other file systems, such as FUSE, may
+        /// ignore it.
         const TRUSTED: [i128; 3] = [EXT4, XFS, BTRFS];
         let dir = fs::File::open(path).ok()?;
         if !TRUSTED.contains(&rustix::fs::fstatfs(&dir).ok()?.f_type.into()) {
@@ -204,7 +205,8 @@ impl File for OsFile {
     }
 
     fn reserve(&self, range: Range<u64>) -> io::Result<()> {
-        // Where blocks can be shared, a write may need new space after all. On XFS, `cp` shares them.
+        // Reserve only on ext4. On file systems that share blocks between files, such as XFS after
+        // a `cp`, a write may need new space despite the reservation.
         if i128::from(rustix::fs::fstatfs(&self.0)?.f_type) != EXT4 {
             return Err(io::ErrorKind::Unsupported.into());
         }
@@ -232,7 +234,8 @@ impl File for OsFile {
 
     #[allow(unsafe_code, reason = "neither std nor rustix has sync_file_range")]
     fn start_writeback(&self) {
-        // The flags that wait must not be added: they would consume the error of a failed write.
+        // Do not add the `SYNC_FILE_RANGE_WAIT_*` flags: they would consume the error of a failed
+        // write, which the next fsync must report.
         // SAFETY: the call takes no pointers, and `self` keeps the descriptor open.
         unsafe { libc::sync_file_range(self.0.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
     }
@@ -250,14 +253,15 @@ impl File for OsFile {
         }
         let error = io::Error::last_os_error();
         match Errno::from_io_error(&error) {
-            // Without flags the call does nothing. If that fails too, a sandbox refuses it, and
-            // `error` is not that of a write.
+            // A call without flags does nothing. If that call fails too, a sandbox forbids the
+            // system call, and `error` is not a write error.
             Some(Errno::NOSYS | Errno::PERM) if call(0) != 0 => Ok(()),
             _ => Err(error),
         }
     }
 
-    /// A read with `RWF_NOWAIT` would not do: it starts the read-ahead of the pages that it misses.
+    /// Asks `mincore`. A read with `RWF_NOWAIT` is no substitute, because it starts read-ahead for
+    /// the pages that it misses.
     #[allow(unsafe_code, reason = "neither std nor rustix has mincore")]
     fn is_cached(&self, range: Range<u64>) -> bool {
         let page_bytes = rustix::param::page_size();

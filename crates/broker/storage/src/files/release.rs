@@ -23,7 +23,8 @@ impl RemovedFile {
         let descriptor = (Arc::strong_count(&file) == 1).then(|| file.descriptor().ok()?);
         drop(file);
         let file = Arc::into_inner(descriptor??)?;
-        // A hard link, as some backup tools make, must keep its contents.
+        // Do not shrink a file that still has a hard link, as some backup tools create: the link
+        // must keep its contents.
         let size_bytes = file
             .metadata()
             .ok()
@@ -34,8 +35,8 @@ impl RemovedFile {
 
     /// Frees the file's last blocks, and returns whether more are left.
     pub fn shrink(&mut self) -> bool {
-        // Cut between huge pages (2 MiB on x86). The kernel zeroes the rest of a page that is cut,
-        // and a socket may still be sending it.
+        // Truncate only at huge page boundaries (2 MiB on x86). The kernel zeroes the rest of a
+        // partly truncated page, and a socket may still be sending that page.
         let step = (rustix::param::page_size() as u64).pow(2) / 8;
         self.size_bytes = self.size_bytes.saturating_sub(1) / step * step;
         self.size_bytes > 0 && self.file.set_len(self.size_bytes).is_ok()
@@ -69,7 +70,7 @@ mod tests {
     use crate::files::{Access, Files, OsFiles};
 
     #[test]
-    fn only_a_file_without_readers_and_names_is_shrunk() {
+    fn a_removed_file_is_shrunk_only_if_it_has_no_reader_and_no_hard_link() {
         const SIZE: u64 = 1 << 30;
         for holder in ["name", "handle", "descriptor", "nobody"] {
             let (observer, path) = tempfile::NamedTempFile::new().unwrap().into_parts();

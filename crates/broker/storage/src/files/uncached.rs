@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_range_is_read_whatever_its_alignment() {
+    fn an_uncached_read_returns_any_range_whatever_its_alignment() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let bytes: Vec<u8> = (0..=250).cycle().take(3 * ALIGNMENT + 17).collect();

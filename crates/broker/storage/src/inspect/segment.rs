@@ -1,4 +1,4 @@
-//! Reads the batches of a segment file with bounded memory, and tells why it cannot go on.
+//! Reads the batches of a segment file with bounded memory, and reports why a scan stops early.
 
 use std::{fs, io};
 
@@ -62,7 +62,7 @@ impl SegmentFile {
         }
     }
 
-    /// Tells the causes of an invalid batch apart.
+    /// Determines why the batch at `position` is invalid: zeros, a torn write or a bad header.
     fn explain(&self, position: u64, error: BatchError) -> SegmentError {
         let mut header = [0; BATCH_OVERHEAD];
         match (read_full_at(&self.file, &mut header, position), error) {

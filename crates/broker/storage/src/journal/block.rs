@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! block: envelope header, journal id u64, length of the entries u32, entries, zero padding
-//! entry: link number u64, base offset i64, position in the segment u64, length u32, record batches
+//! entry: marker number u64, base offset i64, position in the segment u64, length u32, batches
 //! ```
 //!
-//! Blocks of level 1 are only read. Their entries have no base offset, and belong to the segment in
-//! the name of their link.
+//! Blocks in the format of feature level 1 are still read, but no longer written. Their entries
+//! have no base offset, and belong to the segment that their journal marker file names.
 //!
 //! Blocks share no page, so a torn write cannot damage an earlier block.
 
@@ -35,11 +35,11 @@ pub(crate) struct JournalEntry {
     pub(crate) bytes: usize,
 }
 
-/// An entry that was read from a journal file. Sorts by link, segment and position.
+/// An entry that was read from a journal file. Sorts by marker number, segment and position.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StoredEntry {
     pub(super) link: u64,
-    /// `None` at level 1.
+    /// The base offset of the entry's segment. `None` in the format of feature level 1.
     pub(super) base_offset: Option<Offset>,
     pub(super) position: u64,
     pub(super) batches: Bytes,
@@ -90,7 +90,7 @@ pub(super) fn decode(id: u64, file: &Bytes, entries: &mut Vec<StoredEntry>) {
     }
 }
 
-/// Returns the entries of an intact block, and the level of their format.
+/// Returns the encoded entries of an intact block, and the feature level of their format.
 fn checked_body(id: u64, block: Bytes) -> Option<(Bytes, Level)> {
     let mut header = block.get(ENVELOPE_BYTES..HEADER_BYTES)?;
     let found = header.get_u64();

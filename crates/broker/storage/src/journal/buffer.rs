@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 /// The size of a huge page on x86, at which Linux also aligns a mapping of this size.
 const BUFFER_BYTES: usize = 2 << 20;
 
-/// Reusable buffers, as many as there were concurrent writes.
+/// A pool of write buffers. It grows to the highest number of concurrent journal writes.
 #[derive(Debug, Default)]
 pub(super) struct Buffers(Mutex<Vec<MmapMut>>);
 
@@ -25,8 +25,8 @@ impl Buffers {
 
 fn allocate() -> io::Result<MmapMut> {
     let buffer = MmapMut::map_anon(BUFFER_BYTES)?;
-    // A huge page reaches the disk as one piece instead of one per 4 KiB. A virtual disk was
-    // measured to write blocks of 192 KiB half as fast again.
+    // A huge page reaches the disk as one piece instead of one piece per 4 KiB. On a virtual disk,
+    // this raised the throughput for blocks of 192 KiB by 50 %.
     let _ = buffer.advise(Advice::HugePage);
     Ok(buffer)
 }

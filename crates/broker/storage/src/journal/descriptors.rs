@@ -17,7 +17,7 @@ pub(super) struct Descriptors {
     idle: Mutex<Vec<Arc<dyn File>>>,
 }
 
-/// A descriptor that one sync uses. The journal file is not freed while this exists.
+/// A file descriptor on loan to one journal sync. The journal file is not freed during the loan.
 pub(super) struct Lent {
     pub(super) owner: Arc<Descriptors>,
     pub(super) file: Arc<dyn File>,
@@ -29,7 +29,8 @@ impl Descriptors {
         Arc::new(Descriptors { path, first, idle })
     }
 
-    /// Lends an idle or a new descriptor. Failing that, syncs share the first one and take turns.
+    /// Lends an idle descriptor, or opens a new one. If the open fails, the caller shares the first
+    /// descriptor with other syncs, which then run one after the other.
     pub(super) fn lend(self: Arc<Self>, files: &dyn Files) -> Lent {
         let idle = self.idle.lock().pop();
         let file = idle.or_else(|| files.open(&self.path, Access::Direct).ok());

@@ -1,8 +1,10 @@
-//! Links: empty files in a partition directory that tie its segments to their journal entries.
+//! Journal markers: empty files in a partition directory that tie its segments to their journal
+//! entries.
 //!
-//! Entries name a link, not a partition. Deleting or replacing a partition directory therefore
-//! invalidates its entries, and so does removing the link, which needs no free disk space. A link's name
-//! has the base offset of the oldest segment that it covers, so a rename invalidates those of older ones.
+//! A journal entry names a marker, not a partition. Deleting or replacing a partition directory
+//! therefore invalidates its entries, and so does removing the marker, which needs no free disk
+//! space. A marker's file name contains the base offset of the oldest segment that the marker
+//! covers, so renaming the marker invalidates the entries of older segments.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +20,7 @@ use crate::files::{Access, File};
 use crate::names;
 use crate::segment::Segment;
 
-/// A link file and the segments that it covers.
+/// A journal marker file, and the segments whose journal entries it keeps valid.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) path: PathBuf,
@@ -30,7 +32,7 @@ pub(crate) struct Link {
 /// How journal entries name a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SegmentKey {
-    /// The number of the link, which is unique within one journal.
+    /// The number of the journal marker that covers the segment. It is unique within one journal.
     pub(super) link: u64,
     pub(super) base_offset: Offset,
 }
@@ -51,19 +53,19 @@ impl Link {
         &self.newest
     }
 
-    /// Returns the base offsets of the sealed segments. A power loss can tear their indexes, even below
-    /// the recovery point.
+    /// Returns the base offsets of the sealed segments that this marker covers. A power loss can
+    /// leave their indexes partly written, even below the recovery point.
     pub(crate) fn sealed(&self) -> impl Iterator<Item = Offset> {
         self.sealed.iter().map(|segment| segment.key.base_offset)
     }
 
-    /// Returns whether the link covers a segment that begins below `offset`.
+    /// Returns whether the marker covers a segment that begins below `offset`.
     pub(crate) fn begins_below(&self, offset: Offset) -> bool {
         self.segments()
             .any(|segment| segment.key.base_offset < offset)
     }
 
-    /// Covers the segment that a roll has started. No file changes.
+    /// Extends the marker to the new active segment after a roll. This changes nothing on disk.
     pub(crate) fn extend_to(&mut self, segment: &Segment) {
         let key = SegmentKey {
             base_offset: segment.base_offset,
@@ -79,7 +81,8 @@ impl Link {
             .for_each(|segment| segment.has_durable_name.store(true, Ordering::Relaxed));
     }
 
-    /// Makes the segments and their names durable, and removes the link. The caller syncs the directory.
+    /// Fsyncs the covered segments and their directory entries, then removes the marker file. The
+    /// caller must sync the directory.
     pub(crate) fn remove(&self, state: &DirState) -> Result<(), DiskError> {
         state.ensure_online()?;
         for segment in self.segments() {
@@ -106,7 +109,8 @@ impl LinkedSegment {
         })
     }
 
-    /// Makes the segment independent of the entries that it has so far.
+    /// Fsyncs the segment and its directory entry, so that recovery no longer needs the journal
+    /// entries that the segment has so far.
     pub(super) fn sync(&self, state: &DirState) -> Result<(), DiskError> {
         state.check_sync("sync", &self.dir, self.file.sync())?;
         if !self.has_durable_name.load(Ordering::Relaxed) {
@@ -118,7 +122,8 @@ impl LinkedSegment {
 }
 
 impl Journal {
-    /// Creates a link for a segment in `dir`. The caller syncs both before it journals anything.
+    /// Creates a journal marker file for `segment` in `dir`. The caller must sync the marker and
+    /// the directory before it journals any batch of the segment.
     pub(crate) fn link(&self, dir: &Path, segment: &Segment) -> Result<Link, DiskError> {
         let key = SegmentKey {
             link: self.next_link.fetch_add(1, Ordering::Relaxed),
@@ -132,13 +137,15 @@ impl Journal {
             sealed: Vec::new(),
             newest: LinkedSegment::new(key, Arc::clone(&segment.file), dir.into()),
         };
-        // The segment gets no entry before the caller's sync.
+        // The directory already counts as synced, because the caller syncs it before the segment
+        // gets its first journal entry.
         link.on_dir_synced();
         Ok(link)
     }
 
-    /// Takes the segments below `offset` out of a link. They and the directory must have been synced
-    /// since they were sealed. The cleaner syncs the directory before it replaces one of them.
+    /// Renames `marker` so that it no longer covers the segments below `offset`. Those segments and
+    /// the directory must have been synced since the segments were sealed. The rename is not synced
+    /// here: the cleaner syncs the directory before it replaces a segment.
     pub(crate) fn advance(&self, link: &mut Link, offset: Offset) -> io::Result<()> {
         let count = link
             .sealed
@@ -154,7 +161,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Releases the segments of a link that was removed.
+    /// Stops tracking the segments of a journal marker that was removed.
     pub(crate) fn forget(&self, link: &Link) {
         self.release(link.segments());
     }

@@ -1,8 +1,9 @@
 //! The journal's background work: syncing segments, and creating, freeing and erasing files.
 //!
-//! A file is freed after a quarter of the journal's retention time. If it is not reused, it is
-//! erased after half of that time. If it is, what remains of the old data is erased when the file is
-//! freed again. That leaves a quarter of the time for the disk to do this work.
+//! Deleted records must leave the journal within its retention time. A journal file is freed after
+//! a quarter of that time. A file that is not reused is erased after half of that time. In a file
+//! that is reused, the rest of the old data is erased when the file is freed again. That leaves a
+//! quarter of the retention time for the disk to do the work.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -22,7 +23,8 @@ const SPARE_FILES: usize = 2;
 const FREE_SPACE_FILES: u64 = 32;
 /// Maximum number of segments that one step syncs, or starts to write back.
 const STEP_SEGMENTS: usize = 8;
-/// The age at which a tail is written, so that other programs find the records in the segment files.
+/// How long appended batches may stay in a segment's in-memory tail. The tail is then written, so
+/// that other programs find the records in the segment file.
 const TAIL_AGE_MS: u64 = 250;
 const STEP_TAILS: usize = 256;
 /// Zeros are written in pieces of this size, so that syncs do not wait long for the disk.
@@ -40,13 +42,14 @@ impl Journal {
         Ok(freed || self.grow()? || written || synced || erased || has_more_tails)
     }
 
-    /// Has maintenance erase all current entries, and release their segments, without delay.
+    /// Asks maintenance to sync all journaled segments and erase all current entries without delay.
     pub(crate) fn expire_all(&self) {
         let mut state = self.state.lock();
         state.expired_below = state.next_sequence;
     }
 
-    /// Writes tails that are old enough. Returns whether there may be more.
+    /// Writes the in-memory tails that have reached [`TAIL_AGE_MS`] to their segment files. Returns
+    /// whether more tails may be due.
     fn write_tails(&self, now: MonotonicMs) -> Result<bool, DiskError> {
         let mut state = self.state.lock();
         let due = state.dirty.values_mut().filter_map(|dirty| {
@@ -81,7 +84,8 @@ impl Journal {
         !files.is_empty()
     }
 
-    /// Syncs the segments that keep the oldest file from being freed, once that file is due.
+    /// Syncs the segments that have entries in the oldest journal file, so that the file can be
+    /// freed. Does so only once that file is old enough or more than half of the journal is in use.
     fn sync_segments(&self, now: MonotonicMs) -> Result<bool, DiskError> {
         let mut state = self.state.lock();
         let is_filling = state.used.len() * 2 > self.config.files_max;
@@ -99,10 +103,12 @@ impl Journal {
             .map(|(key, dirty)| (*key, Arc::clone(&dirty.segment.file)))
             .collect();
         drop(state);
-        // The disk writes all of them concurrently, and the first sync commits the metadata of all.
+        // Start the writeback of all these segments first: the disk then writes them concurrently,
+        // and the first fsync also saves the file system metadata of the rest.
         due.iter().for_each(|(_, file)| file.start_writeback());
         for (key, _) in &due {
-            // Remove the entry first: a journal write during the sync must mark the segment dirty again.
+            // Remove the segment from `dirty` before the sync, because a journal write during the
+            // sync must mark the segment dirty again.
             let dirty = self.state.lock().dirty.remove(key);
             if let Some(dirty) = dirty.filter(|_| !active(Mutant::JournalReusedEarly))
                 && let Err(error) = dirty.segment.sync(&self.dir)
@@ -154,7 +160,8 @@ impl Journal {
         erased
     }
 
-    /// Adds a file. Writing it in full now spares syncs the file system's metadata updates.
+    /// Adds a journal file if one is needed. The file is filled with zeros now, so that later
+    /// journal syncs do not wait for updates of file system metadata.
     fn grow(&self) -> Result<bool, DiskError> {
         let dir = &self.dir;
         let size = self.config.file_bytes;
@@ -204,7 +211,8 @@ impl Journal {
         let path = dir.path.join(name(files_before + 1));
         dir.check_read("create", &path, dir.files.open(&path, Access::Create))?;
         dir.sync_both(|| dir.sync_if_present(&path), || dir.sync_dir(&dir.path))?;
-        // The old name goes only now, or a power loss could leave neither.
+        // Remove the old size file only after the new one is durable, or a power loss could leave
+        // no size file.
         dir.remove_file(&dir.path.join(name(files_before)))?;
         dir.sync_dir(&dir.path)
     }

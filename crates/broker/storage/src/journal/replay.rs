@@ -22,17 +22,19 @@ use crate::names::{self, JournalName, JournalSize};
 /// Read limit for a journal file, far above the size that is written.
 const FILE_BYTES_MAX: usize = 64 << 20;
 
-/// The journals of earlier processes by id. There is more than one only if files were copied.
+/// The journals of earlier processes, by journal id. There are several only if journal files were
+/// copied into the directory.
 pub(super) type Previous = BTreeMap<u64, StoredJournal>;
 
 #[derive(Debug, Default)]
 pub(super) struct StoredJournal {
-    /// Sorted.
+    /// The entries of all files, sorted by marker number, segment and position.
     entries: Vec<StoredEntry>,
     /// The size of each file that was read without an error, by its number.
     readable: BTreeMap<usize, usize>,
     /// One more than the highest file number.
     file_count: usize,
+    /// The number and size of files that the journal's size file records.
     recorded: Option<JournalSize>,
 }
 
@@ -45,8 +47,9 @@ pub(crate) struct ListedFile {
 
 impl Journal {
     /// Writes the journaled batches of a partition directory to its segments, without syncing them.
-    /// Returns the links, which the caller must remove before it appends to the log. Marks the log
-    /// as damaged if its journal is incomplete, or if a segment that was durable is gone.
+    /// Returns the journal markers, which the caller must remove before it appends to the log.
+    /// Marks the log as damaged if its journal is incomplete, or if a segment that was durable is
+    /// gone.
     pub(crate) fn replay(&self, dir: &Path) -> Result<Vec<Link>, DiskError> {
         let mut links = Vec::new();
         let entries = check_partition_read("list", dir, self.dir.files.list(dir))?;
@@ -56,12 +59,14 @@ impl Journal {
                 continue;
             };
             let first = SegmentKey { link, base_offset };
-            // The writes of this process are still in the page cache, or in a tail that opening writes.
+            // A marker from this process needs no replay: its batches are still in the page cache,
+            // or in an in-memory tail that is written when the segment is opened.
             let previous = (id != self.id).then(|| self.read_previous()).transpose()?;
             let journal = previous.as_ref().and_then(|previous| previous.get(&id));
             let stored = journal.map_or(&[][..], |journal| journal.entries_of(link));
             for missing in found.missing(stored, base_offset) {
-                // The journal may have only some of its batches.
+                // A segment that was once durable is lost, and the journal may have only some of
+                // its batches.
                 if Some(missing) <= found.last_durable {
                     tracing::error!(dir = %dir.display(), from = %missing,
                         "log is damaged: a segment is missing, restoring what the journal has of it");
@@ -71,7 +76,7 @@ impl Journal {
             }
             let mut sealed = self.write_segments(dir, first, &found, stored)?;
             let Some(newest) = sealed.pop() else {
-                // A truncation has deleted the segments.
+                // A truncation has deleted all segments that this journal marker covered.
                 self.dir.remove_file(&dir.join(&entry.name))?;
                 continue;
             };
@@ -88,7 +93,8 @@ impl Journal {
             });
         }
         for link in &links {
-            // Frees the space that was reserved for a tail. If that fails, it only stays in use.
+            // Free the disk space that was reserved beyond the end of the file for an in-memory
+            // tail. A failure only wastes that space.
             let file = &link.newest.file;
             let _ = file.size().and_then(|size| file.set_size(size));
         }
@@ -141,11 +147,12 @@ impl Journal {
         Ok(entries.iter().filter_map(parse).collect())
     }
 
-    /// Removes all journal files. No partition may have a link.
+    /// Removes all journal files. No partition directory may still have a journal marker.
     pub(crate) fn remove_files(&self) -> Result<(), DiskError> {
         let files = self.list_files()?;
         if !files.is_empty() {
-            // A deleted partition still has its links, so it must not reappear after a power loss.
+            // The directory of a deleted partition still has its journal markers. Make the deletion
+            // durable first, so that a power loss cannot bring back markers without their journal.
             self.dir.sync_dir(&self.dir.path)?;
         }
         files

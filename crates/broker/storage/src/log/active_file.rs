@@ -1,12 +1,12 @@
 //! Records the partition index and the active segment in the name of an empty file (ADR 31).
 //!
-//! After a crash nothing else shows that the last segment was removed, and nothing else in a
-//! directory shows which partition of its topic it holds.
+//! After a crash, only this file shows that the last segment is missing. It is also the only
+//! content of a partition directory that shows which partition the directory holds.
 //!
 //! # Invariant (guarantee `corruption-detected`)
-//! If the name has a base offset, a segment begins at or above it. So it names a segment only after
-//! a sync of the directory has made that durable, and durably drops the offset before the segment
-//! is removed.
+//! If the file name has a base offset, a segment begins at or above that offset. So the name gets a
+//! segment's base offset only after a directory sync has made the segment durable, and the offset
+//! is durably removed from the name before the segment is deleted.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,11 +18,12 @@ use crate::error::DiskError;
 use crate::files::{Access, Entry, is_no_space};
 use crate::names;
 
-/// The state of one partition's active segment file.
+/// The empty file whose name records a partition's index and the base offset of its active segment.
 #[derive(Debug)]
 pub(super) struct ActiveFile {
     partition: PartitionIndex,
-    /// The base offset in the file's name, or `None` without a file.
+    /// The base offset in the file's name. `None` if there is no file, and `Some(None)` if the name
+    /// has no base offset.
     recorded: Option<Option<Offset>>,
 }
 
@@ -30,7 +31,7 @@ impl ActiveFile {
     /// Finds the file among the `entries` of a partition directory.
     ///
     /// # Errors
-    /// The directory holds another partition's log.
+    /// Fails if the directory holds another partition's log, or an outdated file cannot be removed.
     pub(super) fn find(
         state: &DirState,
         dir: &Path,
@@ -54,7 +55,8 @@ impl ActiveFile {
             partition,
             recorded,
         };
-        // There are several if a backup was copied over the directory.
+        // Remove outdated active-segment files, which exist if a backup was copied over the
+        // directory.
         for (_, outdated) in found {
             state.remove_file(&file.path(dir, outdated))?;
         }
@@ -74,12 +76,14 @@ impl ActiveFile {
         let before = self.base_offset();
         self.record(state, dir, None)?;
         state.sync_dir(dir).inspect_err(|_| {
-            // The old name may still be the durable one, so a retry must not skip this call.
+            // The sync failed, so the old file name may still be the durable one. Restore that
+            // name, so that a retry clears it again.
             let _ = self.record(state, dir, before);
         })
     }
 
-    /// Renames or creates the file. On a full disk the log goes without it.
+    /// Records `base_offset` in the file's name, by renaming or creating the file. On a full disk,
+    /// the log continues without the file.
     pub(super) fn record(
         &mut self,
         state: &DirState,

@@ -35,7 +35,7 @@ impl Log {
     /// Appends one validated batch as the leader of `leader_epoch`.
     ///
     /// # Errors
-    /// Nothing was appended.
+    /// On any error, the batch was not appended.
     pub fn append_as_leader(
         &mut self,
         batch: BytesMut,
@@ -143,17 +143,18 @@ impl Log {
         };
         self.publish_segments();
         self.start.publish(&self.shared);
-        // The new generation may have dropped the snapshot of adopted producers (guarantee
-        // `idempotent-writes`).
+        // Take a new snapshot: starting the new log generation may have dropped the snapshot of the
+        // producer state that the leader sent (guarantee `idempotent-writes`).
         if self.has_producers() {
             self.producers.queue_snapshot(&self.segments);
         }
         if appended.is_err() {
-            // The rollback may have recorded `base_offset`, whose segment is removed next
-            // (guarantee `corruption-detected`).
+            // The rollback may have recorded `base_offset` as the log start offset. Record the old
+            // start again before that segment is removed, or recovery would report missing records.
             let recorded = self.start.record(&self.dir, start);
             self.dir.state().check_removal(self.dir.path(), recorded)?;
-            // Without a descriptor for this sync, a power loss can only cause a needless repair.
+            // The sync may fail for lack of file descriptors. At worst, a power loss then causes a
+            // needless repair of the replica.
             let _ = self.dir.sync();
         }
         let removed = self.dir.remove_segment(unused);
@@ -161,8 +162,9 @@ impl Log {
         appended
     }
 
-    /// Returns whether appending this batch next would start a new segment. The rare roll for
-    /// exhausted relative offsets is missed if the batch has no offsets yet.
+    /// Returns whether appending this batch next would start a new segment. If the batch has no
+    /// offsets yet, the result ignores the rare roll when offsets no longer fit the segment's
+    /// index.
     pub fn would_roll(&self, header: &BatchHeader, now: WallClockMs) -> bool {
         self.must_roll(header, Pending::default(), now)
     }
@@ -221,8 +223,9 @@ impl Log {
         let mut slices: SmallVec<[_; 8]> = slices.collect();
         let written = self.store(&mut slices);
         if matches!(written, Err(DiskError::NoSpace)) {
-            // Only a sync of the segment removes the partial write for good. A replay would keep it,
-            // and recovery would then cut off the segments after it.
+            // A partial write was truncated, but only an fsync of the segment makes that durable.
+            // Stop journaling: a replay would keep the partial batch, and recovery would then
+            // truncate the log there and lose the later segments.
             self.journaling.retire_link();
         }
         written?;

@@ -24,8 +24,8 @@ use crate::cleaner_marks::CleanerMarks;
 use crate::error::{CleanError, DiskError, LogError};
 
 impl Log {
-    /// Advances the log start offset to `offset` and deletes the segments entirely below it, except
-    /// for those of [`Log::has_obsolete_segment`].
+    /// Advances the log start offset to `offset` and deletes the segments entirely below it.
+    /// Segments that must wait for a flush are kept for now: see [`Log::has_obsolete_segment`].
     ///
     /// # Errors
     /// The offset is beyond the log end offset, or the directory cannot be modified.
@@ -47,7 +47,8 @@ impl Log {
             self.epochs.truncate_from_start(offset);
         }
         let deleted = self.delete_below_start()?;
-        // The deletion may have freed the space that the log start file lacked.
+        // Record the start offset again: on a full disk the first attempt may have written nothing,
+        // and the deletion has freed space.
         self.start.record(&self.dir, self.start.offset())?;
         Ok(deleted)
     }
@@ -80,8 +81,8 @@ impl Log {
         self.set_log_start_offset(start)
     }
 
-    /// Returns the log start offset that `retention` asks for, without
-    /// deleting anything. Rolls the active segment if that has expired too.
+    /// Returns the log start offset that results from applying `retention`, without deleting
+    /// anything. Rolls the active segment if all its records have expired too.
     ///
     /// # Errors
     /// The log is not writable, a segment's age cannot be read, or the roll fails with an error that is
@@ -118,8 +119,9 @@ impl Log {
         Ok(last.end().offset.max(self.start.offset()))
     }
 
-    /// Returns whether retention would have deleted all of these records by `now`, had the log grown to
-    /// `end`. The size of that growth is estimated from these records.
+    /// Returns whether retention would have deleted all records of this log by `now`, if the log
+    /// had grown to the offset `end`. The bytes of that growth are estimated from the average
+    /// record size.
     pub fn is_past_retention(&self, now: WallClockMs, end: Offset) -> bool {
         let count = |from: Offset, to: Offset| u64::try_from(to.get() - from.get()).unwrap_or(0);
         let own_end = self.log_end_offset();
@@ -181,9 +183,9 @@ impl Log {
         Ok(deleted)
     }
 
-    /// Plans a pass over the closed segments that are durable and lie below `high_watermark`, and
-    /// rolls the active segment if it needs cleaning. `None` if the log is not compacted, is
-    /// damaged, or is still being copied from a compacted leader.
+    /// Plans a compaction pass over the sealed segments that are durable and lie below
+    /// `high_watermark`, and rolls the active segment if it needs cleaning. Returns `None` if the
+    /// log is not compacted, is damaged, or is still being copied from a compacted leader.
     ///
     /// # Errors
     /// The log cannot be read or rolled.
@@ -281,7 +283,8 @@ impl Log {
     /// renames files and syncs nothing.
     ///
     /// # Errors
-    /// The pass must be closed. The log is unchanged, or its directory has failed.
+    /// After an error, the caller must close the pass. The log is unchanged, unless its log
+    /// directory has failed.
     pub fn apply_cleaning(&mut self, pass: &mut CleanPass) -> Result<(), CleanError> {
         self.ensure_writable()?;
         // A corrupt segment must not be replaced before the replica is repaired.
@@ -303,8 +306,8 @@ impl Log {
         let segment = replacement.commit(&self.derived)?;
         let offsets = segment.base_offset..segment.end().offset;
         let had_aborts = self.shared.aborted.count(offsets.clone()) > 0;
-        // An earlier pass removed the records of these transactions, and this one may remove their
-        // markers.
+        // Forget the aborted transactions below the clean offset: an earlier compaction pass
+        // removed their records, and this pass may remove their markers.
         self.shared
             .aborted
             .remove(offsets.start..offsets.end.min(clean));
@@ -322,9 +325,9 @@ impl Log {
         self.shared.cleaner.load().marks
     }
 
-    /// Prepares a follower's log for batches read from a log with the marks `source`. Returns false
-    /// if that could resurrect a deleted key or skip the marker of an open transaction: the log must
-    /// then be discarded and copied again.
+    /// Prepares a follower's log for batches from a leader whose compaction marks are `source`.
+    /// Returns false if appending them could resurrect a deleted key or skip the marker of an open
+    /// transaction: the follower's log must then be discarded and copied again.
     ///
     /// # Errors
     /// The marks cannot be written, and the batches must not be appended.

@@ -1,10 +1,13 @@
-//! Makes small appends durable through the journal, whatever else the log has to sync (ADR 61).
+//! Journal syncs: make small appends durable through the journal, without waiting for the log's
+//! other fsyncs (ADR 61).
 //!
-//! Several commits of a log can be in flight, beside a flush, and can end in any order.
+//! Several journal syncs of a log can be in flight at once, also during a flush, and they can
+//! complete in any order.
 //!
 //! # Invariant (guarantee `crash-recovery`)
-//! A commit starts at or below the end of the one before it, or the flushed offset. A link is created
-//! only by a flush with new batches, so no commit uses it before that flush has made it durable.
+//! A journal sync leaves no gap: it starts at or below the end of the previous journal sync or, if
+//! none is in flight, the flushed offset. Only a flush with new batches creates a journal marker,
+//! so no journal sync uses the marker before that flush has made it durable.
 
 use ottla_types::Offset;
 
@@ -13,7 +16,8 @@ use super::segments::UNSYNCED_SEGMENTS_MAX;
 use crate::error::LogError;
 use crate::journal::JournalEntry;
 
-/// The appends of one log for [`crate::LogDir::sync_journal`].
+/// One log's share of a journal sync: the appends that [`crate::LogDir::sync_journal`] makes
+/// durable.
 #[derive(Debug)]
 pub struct Commit {
     generation: u64,
@@ -21,7 +25,7 @@ pub struct Commit {
     pub(crate) entries: Vec<JournalEntry>,
 }
 
-/// The result of a [`Commit`], to be passed to [`Log::on_committed`].
+/// The result of a journal sync for one log, to be passed to [`Log::on_committed`].
 #[derive(Debug)]
 pub struct CommitDone {
     generation: u64,
@@ -40,7 +44,7 @@ impl Commit {
 }
 
 impl Log {
-    /// Returns whether [`Log::begin_commit`] would return a commit.
+    /// Returns whether the log has appends that a journal sync can make durable now.
     pub fn can_journal(&self) -> bool {
         self.journaling.has_entries_from(self.flushed.expected_offset())
             && !self.segments.is_detached()
@@ -49,7 +53,8 @@ impl Log {
             && self.flushed.unsynced().len() < UNSYNCED_SEGMENTS_MAX
     }
 
-    /// Takes the appends since the last commit or flush, unless they need [`Log::begin_flush`].
+    /// Takes the appends since the last journal sync or flush, to be written to the journal.
+    /// Returns `None` if there are none, or if they need [`Log::begin_flush`].
     #[must_use]
     pub fn begin_commit(&mut self) -> Option<Commit> {
         if !self.can_journal() {
@@ -65,8 +70,8 @@ impl Log {
         })
     }
 
-    /// Applies the result of a commit, unless it began before a truncation (guarantee
-    /// `acked-means-replicated`). If the journal was full, the log needs a flush.
+    /// Applies the result of a journal sync, unless the sync began before a truncation (guarantee
+    /// `acked-means-replicated`). If the journal was full, the log now needs a flush.
     ///
     /// # Errors
     /// The log directory has failed (guarantee `disk-failure-isolation`).

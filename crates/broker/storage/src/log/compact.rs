@@ -13,7 +13,7 @@ use crate::config::CompactionConfig;
 use crate::error::LogError;
 use crate::segment::Segment;
 
-/// What a plan depends on, apart from the segments.
+/// The inputs for planning a compaction pass, apart from the segments.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlanInputs {
     pub(super) config: CompactionConfig,
@@ -24,13 +24,14 @@ pub(super) struct PlanInputs {
     pub(super) keep_tombstones: bool,
 }
 
-/// Plans passes. If a compaction lag is set, it remembers when it first saw each dirty segment, so that
-/// neither a record timestamp in the future nor a jump of the clock can postpone compaction.
+/// Plans compaction passes. If a compaction lag is set, the planner remembers when it first saw
+/// each dirty segment, so that neither a record timestamp in the future nor a clock jump can
+/// postpone compaction.
 #[derive(Debug, Default)]
 pub(super) struct CleaningPlanner {
-    /// By base offset.
+    /// When each dirty segment was first seen with records, by the segment's base offset.
     dirty: BTreeMap<Offset, WallClockMs>,
-    /// By end offset.
+    /// When each dirty segment was first seen sealed, by the segment's end offset.
     sealed: BTreeMap<Offset, TimeBounds>,
 }
 
@@ -47,7 +48,9 @@ impl CleaningPlanner {
             keep_tombstones,
             ..
         } = inputs;
-        // A period that protects records starts at the latest bound and ends at the earliest.
+        // The current time is known only within bounds. To be safe, a period that protects records
+        // from compaction starts at the latest bound, and its end is compared with the earliest
+        // bound.
         let TimeBounds {
             earliest,
             latest: now,
@@ -70,8 +73,9 @@ impl CleaningPlanner {
         let mut dirty_bytes = 0;
         let mut overdue_ms = 0;
         for (at, segment) in stable.iter().enumerate() {
-            // Either bound can jump ahead alone: the latest after a sleep, and the earliest once the
-            // cluster confirms the time.
+            // Use the smaller of the ages by the two time bounds, because either bound can jump
+            // ahead alone: the latest after the machine slept, the earliest once the cluster
+            // confirms the time.
             let sealed = self.sealed_at(segment).unwrap_or(inputs.now);
             let sealed_for_ms =
                 age_ms(earliest, sealed.earliest.0).min(age_ms(now, sealed.latest.0));
@@ -114,7 +118,8 @@ impl CleaningPlanner {
         now: WallClockMs,
     ) -> Option<u64> {
         let lag_ms = config.max_lag_ms?;
-        // One lag from now, a segment is overdue by its present age.
+        // Evaluated `lag_ms` in the future, the time by which a segment is overdue equals its
+        // present age.
         let later = WallClockMs(now.0.saturating_add_unsigned(lag_ms));
         let segments = log.segments.iter();
         let dirty = segments.filter(|segment| segment.end().offset > clean);
@@ -145,7 +150,8 @@ impl CleaningPlanner {
         }))
     }
 
-    /// Adds the segments that are new at `now`, and drops those that are gone or end below `clean`.
+    /// Records `now` as the first sighting of new dirty segments, and forgets the segments that are
+    /// gone or end at or below `clean`.
     pub(super) fn observe(&mut self, segments: &Segments, clean: Offset, now: TimeBounds) {
         let is_dirty = |segment: &&Arc<Segment>| segment.end().offset > clean;
         let all = segments.iter().filter(is_dirty);

@@ -30,8 +30,8 @@ pub(super) fn quarantine(dir: &PartitionDir, base_offset: Offset) -> Result<(), 
     dir.remove_segment(base_offset)
 }
 
-/// Deletes the `.damaged` files if the log was `rereplicated`, and otherwise renames them to
-/// `.lost`. Returns the names of all `.lost` files.
+/// Deletes the `.damaged` files if the log was re-replicated from the leader, and otherwise renames
+/// them to `.lost`. Returns the names of all `.lost` files.
 pub(super) fn clear_quarantine(
     dir: &PartitionDir,
     rereplicated: bool,

@@ -24,7 +24,7 @@ pub(super) struct LeaderEpochs {
 }
 
 impl LeaderEpochs {
-    /// The version that stands for the checkpoint which the log was opened with.
+    /// The version of the leader epochs right after the log was opened.
     pub(super) const OPENED_VERSION: u64 = 1;
 
     pub(super) fn new() -> LeaderEpochs {
@@ -39,7 +39,7 @@ impl LeaderEpochs {
         &self.cache
     }
 
-    /// Encodes the checkpoint.
+    /// Encodes the leader epochs for the next write of `leader-epoch-checkpoint`.
     pub(super) fn pending(&self) -> PendingEpochs {
         PendingEpochs {
             version: self.version,
@@ -74,8 +74,8 @@ impl LeaderEpochs {
         }
     }
 
-    /// Loads the checkpointed epochs that lie within the log. Returns all that the file has, or
-    /// `None` if it is missing or damaged. The version stays.
+    /// Loads the checkpointed epochs that lie within the log, without changing the version. Returns
+    /// all epochs in the checkpoint file, or `None` if the file is missing or damaged.
     pub(super) fn load(&mut self, log: LogView<'_>) -> Result<Option<EpochCache>, DiskError> {
         let found = read_checkpoint(log.dir)?;
         self.cache = found.clone().unwrap_or_default();

@@ -2,8 +2,8 @@
 //!
 //! The log's owner creates a [`FlushJob`], the flush pool runs it, and the owner applies the
 //! [`FlushDone`]. A job covers everything appended before it was created, so all appends that
-//! arrive during one fsync share the next one (group commit). It leaves out the appends that the
-//! journal takes (`commit.rs`).
+//! arrive during one fsync share the next fsync (group commit). A job leaves out the appends that a
+//! journal sync makes durable (`journal_sync.rs`).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,14 +37,16 @@ pub struct FlushJob {
     /// The base offset of the active segment.
     sealed_end: Offset,
     log_start_offset: Offset,
-    /// The active segment's link, if it may be new. It is synced along with the directory.
+    /// The path of the active segment's journal marker, if the marker may be new. The marker is
+    /// synced along with the directory.
     link: Option<PathBuf>,
     derived: Arc<DerivedFiles>,
-    /// The state to write along with `snapshots`, if there are any.
+    /// The leader epochs and the log's shared state, which are needed to write `snapshots`. `None`
+    /// if there are no snapshots.
     snapshot_state: Option<(PendingEpochs, Arc<Shared>)>,
     snapshots: Vec<PendingSnapshot>,
     is_awaited: bool,
-    /// Whether it uses [`File::sync_in_steps`].
+    /// Whether the job syncs with [`File::sync_in_steps`], which lets other fsyncs overtake it.
     is_stepwise: bool,
 }
 
@@ -59,7 +61,7 @@ pub struct FlushDone {
     sealed_end: Offset,
     /// The log start offset at the start of the job, if the job has synced the directory.
     durable_start: Option<Offset>,
-    /// The offset of the job's newest snapshot, and whether that was written.
+    /// The offset of the job's newest producer snapshot, and whether the snapshot was written.
     snapshot: Option<(Offset, bool)>,
     result: Result<(), DiskError>,
 }
@@ -82,12 +84,14 @@ impl FlushDone {
 }
 
 impl FlushJob {
-    /// Returns whether acknowledgements wait for this flush, as in flush mode `ack`.
+    /// Returns whether produce acknowledgements wait for this flush, as they do for topics with
+    /// fsync.
     pub fn is_awaited(&self) -> bool {
         self.is_awaited
     }
 
-    /// Lets other syncs pass this flush at the disk, as if no acknowledgement waited for it.
+    /// Makes the flush write its data in small steps, so that other fsyncs on the disk can overtake
+    /// it.
     pub fn write_in_steps(&mut self) {
         self.is_stepwise = true;
     }
@@ -104,8 +108,8 @@ impl FlushJob {
         self.run_reporting(&|| {})
     }
 
-    /// Like [`FlushJob::run`], and calls `on_progress` between its files. A job with many files takes
-    /// long on a healthy disk too.
+    /// Like [`FlushJob::run`], but calls `on_progress` after each file. A job with many files takes
+    /// long even on a healthy disk, and must not be mistaken for a stalled disk.
     #[must_use]
     pub fn run_reporting(self, on_progress: &dyn Fn()) -> FlushDone {
         let synced = self.sync(on_progress);
@@ -143,7 +147,8 @@ impl FlushJob {
             sync_sealed(&self.state, &self.dir, segment, sync)?;
             on_progress();
         }
-        // Compaction may replace a sealed segment after this flush, so its link must be gone.
+        // Compaction may replace a sealed segment after this flush, so no journal marker may still
+        // cover the segment.
         for link in &self.retired_links {
             link.remove(&self.state)?;
         }
@@ -205,7 +210,7 @@ fn sync_sealed(
 }
 
 impl Log {
-    /// Returns whether the log has anything to sync that journal commits will not make durable.
+    /// Returns whether the log has anything to sync that journal syncs will not make durable.
     pub fn needs_flush(&self) -> bool {
         self.has_unjournaled_batches()
             || self.has_file_work()
@@ -251,8 +256,8 @@ impl Log {
         !self.flushed.unsynced().is_empty()
     }
 
-    /// Creates a job that flushes everything but the batches of journal commits. Returns `None` if there
-    /// is nothing to flush or the log is not writable.
+    /// Creates a job that flushes everything except the batches that journal syncs make durable.
+    /// Returns `None` if there is nothing to flush or the log is not writable.
     #[must_use]
     pub fn begin_flush(&mut self) -> Option<FlushJob> {
         if !self.needs_flush() || self.segments.is_detached() || self.dir.state().failed() {
@@ -274,7 +279,8 @@ impl Log {
             (!snapshots.is_empty()).then(|| (self.epochs.pending(), Arc::clone(&self.shared)));
         let up_to = match has_batches {
             true => self.log_end_offset(),
-            // A snapshot must not be durable before its batches.
+            // Sync up to the newest producer snapshot, which must not be durable before its
+            // batches.
             false => snapshots
                 .last()
                 .map_or(self.flushed.offset(), |snapshot| snapshot.offset),
@@ -372,7 +378,8 @@ impl Log {
     /// Puts the files in the state that [`Log::close`] leaves, but keeps the log open.
     pub(crate) fn sync_all(&mut self) -> Result<(), LogError> {
         let synced = self.sync_files();
-        // Even a failure may have left a snapshot, which a truncation must remove.
+        // Register the snapshot before checking the result: even a failed write may have left a
+        // file, which a truncation must remove.
         if !self.needs_producers() {
             self.producers.add_snapshot(self.log_end_offset());
         }
@@ -394,7 +401,8 @@ impl Log {
         self.epochs.mark_changed();
         let epochs = self.epochs.pending();
         self.derived.write_epochs(&epochs)?;
-        // With a snapshot, the next process would not ask its leader for the producer state.
+        // Write no snapshot while the leader's producer state is still missing: after a restart, a
+        // snapshot would keep the replica from asking for that state.
         if self.needs_producers() && !active(Mutant::MissingProducersSnapshotted) {
             return Ok(());
         }

@@ -1,7 +1,9 @@
-//! What of a log is durable, and what its next flush must still sync (guarantee `crash-recovery`).
+//! Tracks which parts of a log are durable, and what the next flush must still sync (guarantee
+//! `crash-recovery`).
 //!
-//! # Invariant (guarantee `crash-recovery`)
-//! A truncation lowers the offset that checkpoints read before it writes the recovery floor.
+//! # Invariant
+//! A truncation first lowers the flushed offset that the checkpoint writer reads, and only then
+//! writes the `recovery-floor` file.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,9 +23,10 @@ use crate::segment::Segment;
 #[derive(Debug)]
 pub(super) struct FlushState {
     offset: Offset,
-    /// The journal commits above `offset`, oldest first. Each continues the one before it.
+    /// The journal syncs that end above `offset`, oldest first. Each starts where the previous one
+    /// ends.
     commits: VecDeque<PendingCommit>,
-    /// What the checkpoint writer reads.
+    /// The copy of the log's offsets that the checkpoint writer reads from another thread.
     live: Arc<LiveOffsets>,
     /// Sealed segments that are not known to be durable.
     unsynced: Vec<Arc<Segment>>,
@@ -56,7 +59,7 @@ impl FlushState {
         self.offset
     }
 
-    /// Returns what the flushed offset will be after the journal commits in flight.
+    /// Returns what the flushed offset will be once the journal syncs in flight have completed.
     #[inline]
     pub(super) fn expected_offset(&self) -> Offset {
         self.commits
@@ -71,7 +74,9 @@ impl FlushState {
         });
     }
 
-    /// Counts a commit once all earlier ones count. After one has failed, only a flush goes beyond it.
+    /// Records the result of a journal sync. The flushed offset advances only once all earlier
+    /// journal syncs have succeeded too. After a failed journal sync, only a flush can advance it
+    /// further.
     pub(super) fn on_commit_ended(&mut self, up_to: Offset, is_durable: bool) {
         let Some(at) = self.commits.iter().position(|commit| commit.up_to == up_to) else {
             return;
@@ -87,7 +92,7 @@ impl FlushState {
         });
     }
 
-    /// Stops waiting for the commits in flight, because their log generation has ended.
+    /// Stops waiting for the journal syncs in flight, because their log generation has ended.
     pub(super) fn forget_commits(&mut self) {
         self.commits.clear();
     }
@@ -118,7 +123,8 @@ impl FlushState {
         self.floor.exists()
     }
 
-    /// Returns whether a sealed segment or the directory needs an fsync, or the floor is obsolete.
+    /// Returns whether a sealed segment or the directory needs an fsync, or an obsolete
+    /// `recovery-floor` file must be removed.
     #[inline]
     pub(super) fn has_file_work(&self, state: &DirState) -> bool {
         !self.unsynced.is_empty() || self.dir_sync.is_due() || self.floor.is_obsolete(state)
@@ -157,8 +163,8 @@ impl FlushState {
     /// Records a successful flush of the records below `up_to`, of the `sealed` segments and of the
     /// directory as of `dir_changes`.
     pub(super) fn on_flushed(&mut self, up_to: Offset, sealed: &[Arc<Segment>], dir_changes: u64) {
-        // Match segments by identity, not offset: one sealed during the flush may end at `up_to`
-        // but still has unsynced indexes.
+        // Match segments by identity, not by offset: a segment that was sealed during the flush may
+        // end at `up_to`, but still has unsynced indexes.
         self.unsynced
             .retain(|segment| !sealed.iter().any(|synced| Arc::ptr_eq(synced, segment)));
         self.dir_sync.on_synced(dir_changes);
@@ -180,7 +186,7 @@ impl FlushState {
         self.live.set_closed();
     }
 
-    /// Syncs the directory after a change. If that fails, the next flush does.
+    /// Syncs the directory after a change. If the sync fails, the next flush repeats it.
     pub(super) fn sync_changed_dir(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
         self.dir_sync.on_changed();
         dir.sync()?;
@@ -193,7 +199,7 @@ impl FlushState {
         self.live.truncations()
     }
 
-    /// See [`LiveOffsets::begin_truncation`].
+    /// Counts the start of a truncation. See [`LiveOffsets::begin_truncation`] for the result.
     pub(super) fn begin_truncation(&self) -> Offset {
         self.live.begin_truncation()
     }

@@ -1,4 +1,5 @@
-//! A log's use of the journal: the batches that wait for a commit, and the links of its segments.
+//! A log's use of the journal: the batches that wait for a journal sync, and the journal markers
+//! that cover its segments.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -17,16 +18,16 @@ use crate::segment::{Segment, SegmentEnd};
 #[derive(Debug)]
 pub(super) struct Journaling {
     journal: Arc<Journal>,
-    /// The link of the active segment.
+    /// The journal marker that covers the active segment.
     link: Option<Link>,
-    /// Links that the next flush removes.
+    /// Journal markers that are no longer used, and that the next flush removes.
     retired: Vec<Arc<Link>>,
     /// No batch at or above this offset has a journal entry that could be replayed.
     end_offset: Offset,
     pending: Pending,
 }
 
-/// The appends that no commit or flush has taken yet.
+/// The appends that no journal sync or flush has taken yet.
 #[derive(Debug, Default)]
 enum Pending {
     #[default]
@@ -34,10 +35,11 @@ enum Pending {
     Small {
         offset: Offset,
         bytes: usize,
-        /// One per segment, or none without a link.
+        /// One entry per segment. Empty if the log has no journal marker.
         entries: Vec<JournalEntry>,
     },
-    /// The journal does not accept them.
+    /// The journal does not accept these appends, for example because they are too large. They need
+    /// a flush.
     Bypassed,
 }
 
@@ -52,18 +54,18 @@ impl Journaling {
         }
     }
 
-    /// Returns the link of the active segment.
+    /// Returns the journal marker that covers the active segment.
     pub(super) fn link(&self) -> Option<&Link> {
         self.link.as_ref()
     }
 
-    /// Returns the links that the next flush removes.
+    /// Returns the unused journal markers that the next flush removes.
     #[inline]
     pub(super) fn retired_links(&self) -> &[Arc<Link>] {
         &self.retired
     }
 
-    /// Drops retired links whose removal is durable.
+    /// Forgets retired journal markers whose removal is durable.
     pub(super) fn forget_links(&mut self, removed: &[Arc<Link>]) {
         for link in removed {
             self.journal.forget(link);
@@ -71,13 +73,14 @@ impl Journaling {
         }
     }
 
-    /// Stops journaling to the current link, because the active segment is sealed or replaced.
+    /// Stops journaling under the current marker, which the next flush removes. Appends that wait
+    /// for a journal sync then need that flush.
     pub(super) fn retire_link(&mut self) {
         self.retired.extend(self.link.take().map(Arc::new));
         self.pending = Pending::default();
     }
 
-    /// Goes on with `segment`, which a roll has started.
+    /// Continues journaling in `segment`, the new active segment after a roll.
     pub(super) fn on_rolled(&mut self, segment: &Segment) {
         match &mut self.link {
             Some(link) => link.extend_to(segment),
@@ -85,14 +88,15 @@ impl Journaling {
         }
     }
 
-    /// Ensures that no replay writes to the segments below `offset`, which a flush has synced, so that
-    /// compaction may replace them.
+    /// Ensures that no journal replay writes to the segments below `offset`, so that compaction may
+    /// replace them. A flush must have synced those segments.
     pub(super) fn release_below(
         &mut self,
         dir: &PartitionDir,
         offset: Offset,
     ) -> Result<(), DiskError> {
-        // A failed append has retired the link during that flush.
+        // A failed append retired the marker while the flush ran, so that marker still covers the
+        // segments.
         if self.retired.iter().any(|link| link.begins_below(offset)) {
             return self.invalidate_all(dir);
         }
@@ -102,7 +106,8 @@ impl Journaling {
             .map(|link| self.journal.advance(link, offset))
         {
             None | Some(Ok(())) => Ok(()),
-            // Unlike a rename, this works on a full disk, and if someone has removed the link.
+            // Remove the markers instead of renaming one. Removal also works on a full disk, and if
+            // someone has deleted the marker file.
             Some(Err(error)) if is_no_space(&error) || error.kind() == ErrorKind::NotFound => {
                 self.invalidate_all(dir)
             }
@@ -110,7 +115,7 @@ impl Journaling {
         }
     }
 
-    /// Returns whether the kept entries hold all batches from `from` on.
+    /// Returns whether the pending journal entries hold all batches from the offset `from` on.
     #[inline]
     pub(super) fn has_entries_from(&self, from: Offset) -> bool {
         matches!(&self.pending, Pending::Small { offset, entries, .. } if *offset <= from && !entries.is_empty())
@@ -125,7 +130,8 @@ impl Journaling {
         self.link.is_some() && self.journal.config.accepts(config, bytes)
     }
 
-    /// Keeps batches that were just written at `end` of the active segment for the next commit.
+    /// Keeps batches for the next journal sync. They were just written at `end` of the active
+    /// segment.
     #[inline]
     pub(super) fn keep(&mut self, config: &LogConfig, end: SegmentEnd, batches: &[PreparedBatch]) {
         if matches!(self.pending, Pending::Empty) {
@@ -157,7 +163,8 @@ impl Journaling {
         }
     }
 
-    /// Returns the entries for a commit up to `end_offset`. See [`Journaling::has_entries_from`].
+    /// Takes the pending entries for a journal sync up to `end_offset`. Check
+    /// [`Journaling::has_entries_from`] first.
     pub(super) fn take_entries(&mut self, end_offset: Offset) -> Option<Vec<JournalEntry>> {
         self.end_offset = end_offset;
         match std::mem::take(&mut self.pending) {
@@ -166,12 +173,14 @@ impl Journaling {
         }
     }
 
-    /// Drops the kept batches for a flush that syncs them, and links the active `segment` if needed, so
-    /// that later appends can use the journal. Returns whether it created a link in `dir`.
+    /// Drops the pending batches, because a flush will sync them in the segment file. Also creates
+    /// a journal marker for the active `segment` if needed, so that later appends can use the
+    /// journal. Returns whether it created a marker in `dir`.
     #[must_use]
     pub(super) fn bypass(&mut self, dir: &PartitionDir, segment: &Segment) -> bool {
         let pending = std::mem::take(&mut self.pending);
-        // A flush succeeds without a link, and the next one tries again.
+        // Ignore a failure to create the marker: the flush does not need it, and the next flush
+        // tries again.
         if self.link.is_none()
             && matches!(pending, Pending::Small { .. })
             && self.journal.request()
@@ -204,7 +213,8 @@ impl Journaling {
         Ok(())
     }
 
-    /// Syncs the journaled segments and removes their links. The caller syncs the directory.
+    /// Syncs the journaled segments and removes their journal markers. The caller must sync the
+    /// directory.
     pub(super) fn remove_links(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
         self.retire_link();
         let mut links = self.retired.iter();

@@ -22,8 +22,8 @@ impl<'a> MarksFile<'a> {
         MarksFile { shared, derived }
     }
 
-    /// Prepares a log with the offsets `start..end` for batches read from a log with the marks
-    /// `source`. Returns false if the log must be discarded instead.
+    /// Prepares a follower's log, which has the offsets `start..end`, for batches from a leader
+    /// whose compaction marks are `source`. Returns false if the log must be discarded instead.
     pub(super) fn continue_from(
         self,
         source: CleanerMarks,

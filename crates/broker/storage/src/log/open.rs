@@ -54,8 +54,8 @@ pub struct Recovery {
     /// Whether previously durable data was lost. The replica then counts as restarted uncleanly
     /// (guarantee `leader-completeness`).
     pub damaged_below_durable: bool,
-    /// The names of the `.lost` files, which an earlier process did not get to set aside (guarantee
-    /// `crash-recovery`).
+    /// The names of the `.lost` files that an earlier process left before it could move them to a
+    /// stray directory.
     pub lost_files: Vec<String>,
     /// Whether a checkpointed offset was beyond the recovered log end offset (guarantee
     /// `crash-recovery`).
@@ -98,14 +98,17 @@ impl OpenLog {
         }
         if !self.clean {
             self.check_last_segment(&active_file, &mut listing)?;
-            // Recovery may remove torn segments. It also builds on the names that it has found, which
-            // a killed process may have left unsynced.
+            // Recovery may remove torn segments, so the active-segment file must stop naming one.
+            // Clearing it also syncs the directory, whose entries a killed process may have left
+            // unsynced.
             active_file.clear(&self.state, &self.dir)?;
             links.iter().for_each(Link::on_dir_synced);
         }
-        // The checkpoint has no checksum and is keyed by topic name, so it is only the fallback.
+        // Prefer the log start file. The checkpoint is only the fallback, because it has no
+        // checksum and is keyed by topic name.
         let recorded = listing.log_start.or(self.marks.log_start_offset);
-        // A log that Ottla wrote and that has lost both cannot show that anything was deleted.
+        // If a log that Ottla wrote has lost both its log start file and its checkpoint entry,
+        // assume that it starts at zero, so that missing segments are reported as damage.
         self.marks.log_start_offset = recorded.or(active_file.exists().then_some(Offset::ZERO));
         let floor_path = self.dir.join(names::RECOVERY_FLOOR);
         let floor = read_small_file(&*self.state.files, &floor_path, 64);
@@ -134,7 +137,8 @@ impl OpenLog {
     /// Marks the log as damaged if it ends below an offset that was durable, as after the removal of
     /// its last segment.
     fn check_end(&self, recovered: &mut Recovered, listing: &Listing) -> Result<(), LogError> {
-        // A clean shutdown leaves a snapshot at the log end offset, which needs no checkpoint.
+        // A clean shutdown leaves a producer snapshot at the log end offset, so the snapshot shows
+        // where the log ended even without a checkpoint.
         let closed_at = listing.snapshots.last().filter(|_| self.clean);
         let durable = self.durable_offset();
         let durable = closed_at.map_or(durable, |closed_at| durable.max(*closed_at));
@@ -146,7 +150,8 @@ impl OpenLog {
         tracing::error!(dir = %self.dir.display(), from = %end, to = %durable,
             "log is damaged: its last records are missing");
         recovered.damaged = true;
-        // The marker outlives the snapshot and the checkpoint, which are about to be corrected.
+        // Write a damage marker file, because the snapshot and the checkpoint that revealed the
+        // loss are about to be corrected.
         match self.state.write_damage_marker(&self.dir, end) {
             Err(error) if !error.is_transient() => Err(error.into()),
             Ok(()) | Err(_) => Ok(()),
@@ -236,7 +241,7 @@ impl OpenLog {
         let starts = entries.iter().map(|entry| entry.name.as_str());
         let mut starts: BTreeSet<_> = starts.filter_map(names::parse_log_start_file).collect();
         listing.log_start = starts.pop_last();
-        // There are several if a backup was copied over the directory.
+        // Remove outdated log start files, which exist if a backup was copied over the directory.
         for outdated in starts {
             self.state
                 .remove_file(&self.dir.join(names::log_start_file(outdated)))?;
@@ -301,7 +306,8 @@ impl OpenLog {
         let changed = recovered.changed || log.start.recorded() != listing.log_start;
         if self.was_unwritten {
             log.flushed.on_dir_changed();
-            // Without the file, the log start offset is zero too.
+            // The log start file counts as durable without a sync: if a power loss removes it, the
+            // log start offset is still zero.
             log.start.on_file_durable();
             return Ok((log, recovery));
         }
@@ -345,8 +351,8 @@ impl OpenLog {
         Ok(log_start_offset)
     }
 
-    /// Returns how far the checkpoints count. After a crash they may predate a truncation, and must
-    /// not cover the records appended since.
+    /// Returns the highest offset for which the checkpoints can be trusted. After a crash they may
+    /// predate a truncation, and must not cover the records appended since then.
     fn checkpoint_limit(&self) -> Offset {
         let truncated_to = self.marks.durable_floor.filter(|_| !self.clean);
         truncated_to.unwrap_or(Offset::MAX)

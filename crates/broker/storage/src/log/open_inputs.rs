@@ -1,4 +1,5 @@
-//! What a log is opened from: its checkpointed offsets, its settings and the files in its directory.
+//! The inputs for opening a log: its checkpointed offsets, its settings and the files in its
+//! directory.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -18,8 +19,8 @@ pub(crate) struct Marks {
     pub(crate) recovery_point: Option<Offset>,
     pub(crate) log_start_offset: Option<Offset>,
     pub(crate) high_watermark: Option<Offset>,
-    /// Whether everything below the checkpointed high watermark had been fsynced (flush mode
-    /// `ack`). Recovery needs this before the topic's configuration is known.
+    /// Whether everything below the checkpointed high watermark had been fsynced, as for a topic
+    /// with fsync. Recovery needs this before the topic's configuration is known.
     pub(crate) high_watermark_is_durable: bool,
     /// The lowest offset the log was truncated to since the last checkpoint. Checkpointed offsets
     /// above it are stale.
@@ -41,10 +42,12 @@ pub(crate) struct OpenLog {
     /// Whether the log was shut down cleanly, so that recovery can be skipped.
     pub(crate) clean: bool,
     pub(crate) created: bool,
-    /// Whether the directory existed with only its topic id. The first flush then syncs it.
+    /// Whether the partition directory existed, but held only its topic id. Opening then syncs
+    /// nothing, and the first flush syncs the directory.
     pub(crate) was_unwritten: bool,
-    /// Whether all earlier writes survived, synced or not: after a clean shutdown, or without a
-    /// reboot. A tail that was still in memory was never written (ADR 68).
+    /// Whether all earlier writes to files survived, synced or not: after a clean shutdown, or if
+    /// the machine has not rebooted. Batches that were still in an in-memory tail do not count as
+    /// written (ADR 68).
     pub(crate) same_boot: bool,
     /// Whether to verify every batch, not only those from the recovery point on.
     pub(crate) check_all: bool,

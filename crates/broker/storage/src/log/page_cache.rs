@@ -1,4 +1,5 @@
-//! Frees the page cache behind the end of a log that nobody reads, such as a follower's (ADR 42).
+//! Drops the older pages of a log that nobody reads, such as a follower's, from the page cache (ADR
+//! 42).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,8 +13,9 @@ use super::segments::Segments;
 use crate::config::LogConfig;
 use crate::segment::Segment;
 
-/// The unit that is freed, and the least that stays cached for the consumers of a new leader. The
-/// kernel frees no part of a larger page, and its largest is this size on x86.
+/// Pages are dropped in steps of this size, and at least this much of the log's end stays cached
+/// for the consumers of a new leader. The kernel frees only whole pages, and 2 MiB is the largest
+/// page that it uses for the page cache on x86.
 const STEP_BYTES: u64 = 2 << 20;
 
 /// Byte ranges of segments that can be removed from the page cache.
@@ -30,7 +32,7 @@ impl OldPages {
     }
 }
 
-/// How far a log's pages have been handed out to be freed.
+/// The position up to which a log's pages have been handed out for removal from the page cache.
 #[derive(Debug, Default)]
 pub(super) struct PageCursor {
     /// The end of the pages that were last taken: a segment's base offset and a position.
@@ -38,8 +40,8 @@ pub(super) struct PageCursor {
 }
 
 impl PageCursor {
-    /// Moves up behind the end of the log, and returns the pages that it has passed, unless the log
-    /// is compacted.
+    /// Advances the cursor to between one and two [`STEP_BYTES`] before the log end, and returns
+    /// the byte ranges that it passed. Returns `None` for a compacted log.
     pub(super) fn advance(&mut self, segments: &Segments, config: &LogConfig) -> Option<OldPages> {
         let end = (segments.active().end().position / STEP_BYTES).checked_sub(1)? * STEP_BYTES;
         let next = (segments.active().base_offset(), end);

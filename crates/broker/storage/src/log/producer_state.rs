@@ -1,11 +1,10 @@
 //! The producer state of a log, and the snapshots that save it (guarantee `idempotent-writes`).
 //!
-//! # Invariants
-//! * Stale state is never queued as a snapshot.
-//! * `snapshots` has the offset of every snapshot that may be on disk, so that a truncation removes
-//!   all that list truncated batches.
-//! * A segment is deleted only once a durable snapshot, or else `unsaved`, has its producers
-//!   (guarantee `full-disk-tolerance`).
+//! * Stale producer state is never queued as a snapshot.
+//! * `snapshots` has the offset of every snapshot that may be on disk, so that a truncation can
+//!   remove every snapshot that lists truncated batches.
+//! * A segment is deleted only once a durable snapshot has the state of its producers or, failing
+//!   that, `unsaved` has recorded their ids (guarantee `full-disk-tolerance`).
 
 use std::collections::BTreeSet;
 use std::ops::RangeBounds;
@@ -32,7 +31,8 @@ const PENDING_SNAPSHOTS_MAX: usize = 4;
 /// Minimum ratio of appended bytes to producer snapshot size, which bounds write amplification.
 const SNAPSHOT_RATIO: u64 = 16;
 
-/// The most producers that are handed over, the most recently active first. About 15 MiB.
+/// The maximum number of producers whose state a leader sends to a new replica, about 15 MiB. The
+/// most recently active producers are preferred.
 const HANDOVER_PRODUCERS_MAX: usize = 100_000;
 
 /// What a log knows about its idempotent producers, in memory and on disk.
@@ -42,10 +42,11 @@ pub(super) struct ProducerState {
     current: Producers,
     /// Set while `current` does not match the log, because a truncation could not rebuild it.
     is_stale: bool,
-    /// The base offset of the first segment when the log was opened or last truncated, if no snapshot
-    /// covered the offsets below it. A rebuild does not change that, so stale state may have it too.
+    /// Set if the state of the producers below this offset is missing: when the log was opened or
+    /// last truncated, its first segment began here and no snapshot covered the earlier offsets.
+    /// This is independent of `is_stale`, because a rebuild cannot recover that state.
     missing_below: Option<Offset>,
-    /// The last leader epoch of the records that were imported, if any were.
+    /// The last leader epoch of the records that a mirror or a restore imported, if there are any.
     imported_epoch: Option<LeaderEpoch>,
     /// Producers that appends have evicted since the last [`ProducerState::evict`].
     evictions: usize,
@@ -83,7 +84,8 @@ impl ProducerState {
         std::mem::replace(&mut self.current, producers)
     }
 
-    /// Takes note of a new leader epoch, which the producers outlive.
+    /// Called when a new leader epoch begins. Producer state is kept across epochs, so only a
+    /// simulator mutant acts here.
     #[inline]
     pub(super) fn on_new_epoch(&mut self) {
         if active(Mutant::ProducersForgotten) {
@@ -121,8 +123,8 @@ impl ProducerState {
         aborted
     }
 
-    /// Ends a replay. Falls back to Kafka's `.snapshot` (one batch per producer) for producers that
-    /// the replay did not see. The log has no open transaction of such a producer.
+    /// Ends a replay. For producers that the replay did not see, falls back to Kafka's `.snapshot`
+    /// file, which has one batch per producer. Such a producer has no open transaction in the log.
     pub(super) fn finish_replay(
         &mut self,
         kafka_snapshot: Option<&Producers>,
@@ -143,7 +145,8 @@ impl ProducerState {
         self.current.adopt_transactions(scanned);
     }
 
-    /// Expires idle producers. Returns whether that calls for a snapshot, which it then queues.
+    /// Expires idle producers, and queues a snapshot if the change must be saved. Returns whether
+    /// it queued one.
     pub(super) fn expire(
         &mut self,
         segments: &Segments,
@@ -158,8 +161,8 @@ impl ProducerState {
         is_snapshot_due
     }
 
-    /// Evicts the producers beyond `max`, and queues a snapshot if there were any. Returns their
-    /// number, plus the number that appends have evicted since the last call.
+    /// Evicts the producers beyond `max`, and queues a snapshot if any were evicted. Returns the
+    /// number of evicted producers, including those that appends have evicted since the last call.
     pub(super) fn evict(&mut self, segments: &Segments, max: usize) -> usize {
         let evicted = self.current.bound(max);
         if evicted > 0 {
@@ -185,7 +188,7 @@ impl ProducerState {
         })
     }
 
-    /// Returns the state of one producer, without what was imported below `imported_end`.
+    /// Returns the state of one producer, ignoring the imported batches below `imported_end`.
     pub(super) fn describe_own(
         &self,
         producer_id: i64,
@@ -202,7 +205,8 @@ impl ProducerState {
         Some(producer)
     }
 
-    /// Checks the next batch of a log with these epochs, which ends at `end` (KIP-98).
+    /// Checks the producer epoch and sequence numbers of a batch (KIP-98) that is to be appended to
+    /// a log with the leader `epochs` and the end offset `end`.
     #[inline]
     pub(super) fn check_sequence(
         &self,
@@ -213,7 +217,8 @@ impl ProducerState {
         let imported_end = self.imported_end(epochs, end);
         let verdict = self.current.check(header, imported_end);
         // Once the last imported batch is deleted, nothing shows which of the deleted batches were
-        // imported. Refuse a batch whose verdict depends on that (guarantee `idempotent-writes`).
+        // imported. Refuse a batch if its verdict depends on where the import ended (guarantee
+        // `idempotent-writes`).
         let is_end_unknown = imported_end > 0
             && self
                 .imported_epoch
@@ -249,8 +254,8 @@ impl ProducerState {
         self.is_stale = is_stale;
     }
 
-    /// Returns whether the log is empty, and nothing shows the producers of the records below it. The
-    /// leader must then hand them over (guarantee `idempotent-writes`).
+    /// Returns whether the log is empty and lacks the producer state of the records below its
+    /// start. The leader must then send that state (guarantee `idempotent-writes`).
     #[inline]
     pub(super) fn needs_handover(&self, segments: &Segments) -> bool {
         !segments.is_detached() && self.missing_below == Some(segments.end_offset())
@@ -281,12 +286,13 @@ impl ProducerState {
         self.unsnapshotted_bytes = 0;
     }
 
-    /// Keeps only the ids of the producers, because batches are gone that no snapshot covers.
+    /// Reduces the producer state to the producer ids, because batches were deleted that no
+    /// snapshot covers.
     pub(super) fn on_batches_lost(&mut self) {
         self.current = self.unsaved.state_after_loss(&self.current);
     }
 
-    /// Durably records the ids of the producers, before batches go that no snapshot covers. See
+    /// Durably records the producer ids, before batches are deleted that no snapshot covers. See
     /// [`UnsavedProducers::record`].
     pub(super) fn record_unsaved(
         &mut self,
@@ -314,7 +320,8 @@ impl ProducerState {
         self.unsnapshotted_bytes >= bytes_min.max(size_bytes.saturating_mul(SNAPSHOT_RATIO))
     }
 
-    /// Starts counting bytes towards the next snapshot, and queues one if the log end has none.
+    /// Resets the count of bytes since the last snapshot, and queues a snapshot unless one exists
+    /// at the log end offset.
     pub(super) fn begin_snapshot_interval(&mut self, segments: &Segments) {
         self.unsnapshotted_bytes = 0;
         if !self.snapshots.contains(&segments.end_offset()) {
@@ -322,7 +329,7 @@ impl ProducerState {
         }
     }
 
-    /// Copies the state of a log that ends at `end`.
+    /// Copies the producer state into a snapshot for the log end offset `end`.
     pub(super) fn snapshot(&self, end: Offset) -> PendingSnapshot {
         PendingSnapshot {
             offset: end,
@@ -379,7 +386,8 @@ impl ProducerState {
         self.snapshots.insert(offset);
     }
 
-    /// Records a durable snapshot. If it covers the batches that are gone, clears `unsaved`.
+    /// Records that the snapshot at `offset` is durable. If the snapshot covers all deleted
+    /// batches, the record of unsaved producer ids is no longer needed and is removed.
     pub(super) fn on_snapshot_durable(
         &mut self,
         dir: &PartitionDir,
@@ -404,7 +412,8 @@ impl ProducerState {
     }
 
     /// Returns the offset up to which segments can be deleted without losing track of a producer.
-    /// Takes a snapshot if that is less than the log start offset, `start`.
+    /// Queues a snapshot if the lack of one holds back a segment below the log start offset,
+    /// `start`.
     pub(super) fn prepare_deletion(
         &mut self,
         dir: &PartitionDir,
@@ -461,8 +470,8 @@ impl ProducerState {
         offsets.try_for_each(|offset| self.remove_snapshot(offset, files))
     }
 
-    /// Removes the snapshots below `end`, except for the newest of all, which may be the only record
-    /// of idle producers.
+    /// Removes the snapshots below `end`. The log's newest snapshot is always kept, because it may
+    /// be the only record of idle producers.
     pub(super) fn remove_snapshots_below(
         &mut self,
         end: Offset,
@@ -473,7 +482,8 @@ impl ProducerState {
         offsets.try_for_each(|offset| self.remove_snapshot(offset, files))
     }
 
-    /// Removes all snapshots but the two newest, the durable one and those at segment base offsets.
+    /// Removes all snapshots except the two newest, the newest durable snapshot, and the snapshots
+    /// at segment base offsets.
     pub(super) fn remove_obsolete_snapshots(
         &mut self,
         segments: &Segments,

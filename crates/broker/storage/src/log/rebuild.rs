@@ -132,7 +132,8 @@ impl<'a> Rebuild<'a> {
         let path = self.log.dir.join(names::segment_file(offset, suffix));
         let bytes = read_small_file(&*self.log.dir.state().files, &path, SNAPSHOT_BYTES_MAX);
         match check_partition_read("read", &path, bytes) {
-            // Skip only a damaged snapshot: a replay cannot see batches that were deleted.
+            // Fall back to an older snapshot only if this one is damaged, not after a transient
+            // error: a replay from an older snapshot cannot see batches that were deleted.
             Err(error) if !error.is_transient() => Ok(None),
             result => result,
         }
@@ -156,8 +157,9 @@ impl<'a> Rebuild<'a> {
         Ok(has_later)
     }
 
-    /// Writes the producer state of the deleted segments as a snapshot, if only the snapshots beyond
-    /// `end` have it (guarantee `idempotent-writes`).
+    /// Before the snapshots beyond `end` are removed: if only they have the producer state of the
+    /// deleted segments, saves that state in a snapshot at the first segment's base offset
+    /// (guarantee `idempotent-writes`).
     pub(super) fn keep_deleted_producers(&mut self, end: Offset) -> Result<(), DiskError> {
         let first = self.log.segments.first_base_offset();
         if first == Offset::ZERO || end < first {
@@ -253,7 +255,8 @@ impl<'a> Rebuild<'a> {
     ) -> Result<Option<AbortedTransaction>, ScanError> {
         let mut header = found.header;
         let marker = read_marker(segment, found)?;
-        // The cleaner skips batches below the log start offset, but may remove their markers.
+        // Replay a batch below the log start offset as non-transactional. The cleaner skips such
+        // batches but may remove their markers, so their transactions would seem open forever.
         if header.next_offset() <= self.log.start_offset
             && header.next_offset() <= self.log.cleaner_marks().touched
         {

@@ -23,6 +23,7 @@ use crate::segment::{Segment, SegmentEnd};
 pub(super) use continuity::BadHeader;
 pub(super) use swap::finish_swap;
 
+/// The segments of a log after recovery, and what recovery found.
 #[derive(Debug)]
 pub(super) struct Recovered {
     pub(super) sealed: Vec<Arc<Segment>>,
@@ -31,7 +32,7 @@ pub(super) struct Recovered {
     pub(super) scanned_bytes: u64,
     pub(super) indexes_rebuilt: usize,
     pub(super) damaged: bool,
-    /// The first invalid header that the check of the sealed segments has met.
+    /// The first invalid batch header that was found in a sealed segment.
     pub(super) bad_header: Option<BadHeader>,
     /// Whether directory entries changed, so that the directory needs an fsync.
     pub(super) changed: bool,
@@ -79,6 +80,7 @@ impl OpenLog {
         Ok(all)
     }
 
+    /// Returns the offset below which the checkpoints show the log to have been durable.
     pub(super) fn durable_offset(&self) -> Offset {
         let point = self.marks.recovery_point.unwrap_or(Offset::ZERO);
         let high_watermark = self.marks.high_watermark.unwrap_or(Offset::ZERO);
@@ -115,6 +117,7 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
         open,
         truncated_bytes: 0,
         scanned_bytes: 0,
+        indexes_rebuilt: 0,
         was_damaged: listing.damaged,
         unreadable: false,
         damaged: false,
@@ -124,11 +127,10 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
         recovery.finish_deletion(&mut candidates)?;
         recovery.check_from_recovery_point(&mut candidates)?;
     }
-    let mut indexes_rebuilt = 0;
     let Some(last) = candidates.pop() else {
         let start = open.marks.log_start_offset.unwrap_or(Offset::ZERO);
         let active = ActiveSegment::create(&open.state, &open.dir, start, open.now)?;
-        return Ok(recovery.finish(Vec::new(), active, indexes_rebuilt, true));
+        return Ok(recovery.finish(Vec::new(), active, true));
     };
     let (last, reopened) = match recovery.reopen(&last) {
         Err(ScanError::Bad { .. }) => {
@@ -144,43 +146,12 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
     let mut active = open.check_scan(last.base_offset, reopened)?;
     active.truncate_index_files()?;
     let mut sealed = Vec::with_capacity(candidates.len());
-    let next_bases: Vec<Offset> = candidates
-        .iter()
-        .skip(1)
-        .map(|c| c.base_offset)
-        .chain([active.base_offset()])
-        .collect();
-    for (candidate, next_base) in candidates.iter().zip(next_bases) {
-        let sane = listing.indexed.contains(&candidate.base_offset)
-            && recovery.indexes_are_sane(candidate)?;
-        let tail = recovery.read_tail(candidate, next_base)?;
-        let sane = sane && !recovery.has_short_time_index(candidate, &tail);
-        let end_offset = tail.end_offset;
-        if end_offset == candidate.base_offset {
-            // An emptied segment counts as missing, and would otherwise block retention.
-            open.remove_segment(candidate.base_offset)?;
-            continue;
-        }
-        if candidate.checked || !sane || end_offset < next_base {
-            indexes_rebuilt += 1;
-            if let Some(in_memory) = recovery.rebuild_indexes(candidate)? {
-                sealed.push(in_memory);
-                continue;
-            }
-        }
-        let files = IndexFiles::new(&*open.state.files, &open.dir, candidate.base_offset, "");
-        let end = SegmentEnd {
-            position: candidate.size,
-            offset: end_offset,
-        };
-        let file = Arc::clone(&candidate.file);
-        let indexes = Indexes::in_files(files);
-        sealed.push(Arc::new(Segment::new(
-            candidate.base_offset,
-            file,
-            indexes,
-            end,
-        )));
+    for (at, candidate) in candidates.iter().enumerate() {
+        let next_base = candidates
+            .get(at + 1)
+            .map_or(active.base_offset(), |next| next.base_offset);
+        let has_index_files = listing.indexed.contains(&candidate.base_offset);
+        sealed.extend(recovery.open_sealed(candidate, next_base, has_index_files)?);
     }
     if !open.clean {
         let path = open.path(last.base_offset, names::LOG);
@@ -188,13 +159,14 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
         open.state
             .check_sync("sync", &path, active.segment.file.sync())?;
     }
-    Ok(recovery.finish(sealed, active, indexes_rebuilt, false))
+    Ok(recovery.finish(sealed, active, false))
 }
 
 struct SegmentRecovery<'a> {
     open: &'a OpenLog,
     truncated_bytes: u64,
     scanned_bytes: u64,
+    indexes_rebuilt: usize,
     /// Whether a `.damaged` file already existed, possibly from an interrupted quarantine.
     was_damaged: bool,
     /// Whether a read hit a media error, which is corruption rather than a torn write.
@@ -204,16 +176,11 @@ struct SegmentRecovery<'a> {
 }
 
 impl SegmentRecovery<'_> {
-    fn finish(
-        self,
-        sealed: Vec<Arc<Segment>>,
-        active: ActiveSegment,
-        indexes_rebuilt: usize,
-        changed: bool,
-    ) -> Recovered {
+    fn finish(self, sealed: Vec<Arc<Segment>>, active: ActiveSegment, changed: bool) -> Recovered {
         let SegmentRecovery {
             truncated_bytes,
             scanned_bytes,
+            indexes_rebuilt,
             damaged,
             bad_header,
             ..
@@ -228,6 +195,41 @@ impl SegmentRecovery<'_> {
             bad_header,
             changed,
         }
+    }
+
+    /// Opens a sealed segment whose successor begins at `next_base`, and rebuilds its indexes if
+    /// they cannot be trusted. Removes an empty segment and returns `None` for it.
+    fn open_sealed(
+        &mut self,
+        candidate: &Candidate,
+        next_base: Offset,
+        has_index_files: bool,
+    ) -> Result<Option<Arc<Segment>>, LogError> {
+        let open = self.open;
+        let base_offset = candidate.base_offset;
+        let has_plausible_sizes = has_index_files && self.indexes_are_sane(candidate)?;
+        let tail = self.read_tail(candidate, next_base)?;
+        let has_valid_indexes = has_plausible_sizes && !self.has_short_time_index(candidate, &tail);
+        if tail.end_offset == base_offset {
+            // Remove an empty sealed segment, which would block retention. Its offsets then count
+            // as missing.
+            open.remove_segment(base_offset)?;
+            return Ok(None);
+        }
+        if candidate.checked || !has_valid_indexes || tail.end_offset < next_base {
+            self.indexes_rebuilt += 1;
+            if let Some(in_memory) = self.rebuild_indexes(candidate)? {
+                return Ok(Some(in_memory));
+            }
+        }
+        let files = IndexFiles::new(&*open.state.files, &open.dir, base_offset, "");
+        let end = SegmentEnd {
+            position: candidate.size,
+            offset: tail.end_offset,
+        };
+        let file = Arc::clone(&candidate.file);
+        let segment = Segment::new(base_offset, file, Indexes::in_files(files), end);
+        Ok(Some(Arc::new(segment)))
     }
 
     fn check_from_recovery_point(&mut self, all: &mut Vec<Candidate>) -> Result<(), LogError> {
@@ -276,8 +278,8 @@ impl SegmentRecovery<'_> {
         let mut expected = None;
         for at in from..all.len() {
             let candidate = &all[at];
-            // A crash leaves no gap below the durable offset. Such a gap is reported as damage, and
-            // the segments after it are kept.
+            // A crash leaves no gap between segments below the durable offset. So a gap there is
+            // not a torn write: it is reported as damage, and the segments after it are kept.
             let follows = |end: Offset| {
                 let base = candidate.base_offset;
                 base == end || (end < base && base <= self.open.durable_offset())
@@ -316,8 +318,8 @@ impl SegmentRecovery<'_> {
     /// an earlier process, Linux marks the cached pages clean and never writes them (guarantee
     /// `disk-failure-isolation`).
     ///
-    /// Skipped in flush mode `page`, which does not promise durability and may have a long unsynced
-    /// tail.
+    /// Skipped for a topic without fsync, which does not promise durability and may have a lot of
+    /// unsynced data.
     fn rewrite_in_place(&self, candidate: &Candidate, from: u64, to: u64) -> Result<(), LogError> {
         let open = self.open;
         if !open.marks.high_watermark_is_durable {
@@ -357,8 +359,8 @@ impl SegmentRecovery<'_> {
         self.truncated_bytes += lost;
         let damaged = found_bad && (self.unreadable || end < open.durable_offset());
         self.damaged |= damaged;
-        // An interrupted quarantine has lowered the recovery floor, so this data may have been
-        // durable.
+        // Also quarantine if a `.damaged` file already exists: an interrupted quarantine has
+        // lowered the recovery floor, so this data may have been durable after all.
         if damaged || (found_bad && self.was_damaged) {
             self.quarantine(candidate, good_bytes, &later, names::DAMAGED)?;
             tracing::error!(

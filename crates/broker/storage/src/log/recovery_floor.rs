@@ -38,7 +38,8 @@ impl RecoveryFloor {
         self.serial.is_some_and(|serial| done > serial)
     }
 
-    /// Durably writes `offset` to the file, or the file's own offset if that is lower.
+    /// Durably writes `offset` to the `recovery-floor` file, unless the file already has a lower
+    /// offset.
     pub(super) fn lower_to(&mut self, dir: &PartitionDir, offset: Offset) -> Result<(), DiskError> {
         let state = dir.state();
         let path = dir.join(names::RECOVERY_FLOOR);

@@ -1,4 +1,4 @@
-//! Retention: decides which segments have expired, and removes the files of deleted ones.
+//! Retention: decides which segments have expired, and removes the files of deleted segments.
 //!
 //! # Invariant
 //! Retention never deletes a segment with records at or above the high watermark.
@@ -19,12 +19,14 @@ use crate::files::{Access, File, RemovedFile};
 use crate::names;
 use crate::segment::Segment;
 
-/// How much of a log is retained. `None` is no limit.
+/// The time and size limits of a log's retention. `None` means no limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
     pub ms: Option<u64>,
     pub bytes: Option<u64>,
-    /// Whether a segment with a timestamp in the future ages by its file, because its records stay in the bucket.
+    /// Whether this is the local retention of a tiered topic. A segment with a timestamp in the
+    /// future then ages by its file's modification time, which is safe because its records stay in
+    /// the bucket.
     pub is_local: bool,
 }
 
@@ -95,7 +97,7 @@ pub struct DeletedSegment {
     derived: Weak<DerivedFiles>,
 }
 
-/// A smaller segment is freed at once.
+/// The disk space of a deleted segment up to this size is freed at once, instead of in steps.
 const GRADUAL_BYTES_MIN: u64 = 4 << 20;
 
 impl DeletedSegment {
@@ -141,7 +143,8 @@ impl DeletedSegment {
     /// As for [`DeletedSegment::remove`].
     pub fn unlink(&self) -> Result<Option<RemovedFile>, DiskError> {
         let files = &self.state.files;
-        // A reader may still be sending the file, and a new log may have reused the path.
+        // Shrink the file in steps only if no reader is still sending it, and no new log can have
+        // reused its path.
         let may_shrink = self.size_bytes > GRADUAL_BYTES_MIN
             && self.file.strong_count() == 0
             && self.derived.upgrade().is_some_and(|log| !log.is_retired());

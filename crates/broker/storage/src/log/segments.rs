@@ -25,12 +25,13 @@ use crate::reader::Snapshot;
 use crate::scan::ScanError;
 use crate::segment::Segment;
 
-/// While this many segments wait for their sync, only its size ends a segment. A producer chooses the
-/// timestamps, and could otherwise make each small batch cost a segment and three syncs (guarantee
-/// `tenant-fairness`).
+/// While this many sealed segments wait for their fsync, a segment rolls only when it is full. A
+/// producer chooses the record timestamps, and could otherwise force a roll by `segment.ms`, with
+/// three fsyncs, for each small batch (guarantee `tenant-fairness`).
 pub(super) const UNSYNCED_SEGMENTS_MAX: usize = 8;
 
-/// A log's segments. An index counts from the oldest; the active segment follows the sealed ones.
+/// A log's segments. Methods that take an index count from the oldest segment, and the active
+/// segment has the last index.
 #[derive(Debug)]
 pub(super) struct Segments {
     /// All segments except the active one, oldest first.
@@ -42,17 +43,18 @@ pub(super) struct Segments {
     detached: Option<Detached>,
 }
 
-/// The operation that has removed the active segment's file, and must be repeated if it fails.
+/// The operation that has removed the active segment's file. If the operation fails, the log is
+/// detached from its files until the operation is repeated.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Detached {
     RestartAt(Offset),
     Quarantine,
 }
 
-/// The segments that [`Segments::cut`] took out of the list. Their files still exist.
+/// The segments that [`Segments::truncate_list`] took out of the list. Their files still exist.
 pub(super) struct Cut {
     old_active: ActiveSegment,
-    /// The sealed segments after the one that was cut, oldest first.
+    /// The sealed segments after the truncated segment, oldest first.
     later: Vec<Arc<Segment>>,
 }
 
@@ -122,7 +124,8 @@ impl Segments {
             .find(|segment| (segment.base_offset..segment.end().offset).contains(&offset))
     }
 
-    /// Returns the index of this very segment, unless it was deleted or replaced.
+    /// Returns the index of the sealed segment `wanted`, compared by identity. `None` if the
+    /// segment was deleted or replaced.
     pub(super) fn index_of_sealed(&self, wanted: &Arc<Segment>) -> Option<usize> {
         self.sealed
             .iter()
@@ -164,7 +167,8 @@ impl Segments {
             .chain([active])
     }
 
-    /// Returns whether the log has no files to write, until an interrupted truncation is repeated.
+    /// Returns whether an interrupted truncation has left the log without an active segment file.
+    /// The log rejects writes until the truncation is repeated.
     #[inline]
     pub(super) fn is_detached(&self) -> bool {
         self.detached.is_some()
@@ -217,8 +221,8 @@ impl Segments {
             return Ok(None);
         }
         if self.sealed.is_empty() && self.active_file.base_offset().is_none() {
-            // A new log rolls before its first flush. If a power loss kept only the second segment,
-            // recovery would report the first one as lost.
+            // This new log rolls before its first flush, so make its first segment durable now. If
+            // a power loss kept only the second segment, recovery would report the first as lost.
             dir.sync()?;
         }
         let next = dir.create_segment(self.end_offset(), now)?;
@@ -235,7 +239,8 @@ impl Segments {
     /// `base_offset` was created.
     pub(super) fn on_durable(&mut self, dir: &PartitionDir, base_offset: Offset) {
         if !self.is_detached() {
-            // An earlier name stays true, and a failed disk has marked itself.
+            // Ignore errors: the file's previous name is still valid, and a disk failure has
+            // already taken the log directory offline.
             let _ = self
                 .active_file
                 .record(dir.state(), dir.path(), Some(base_offset));
@@ -304,16 +309,16 @@ impl Segments {
         )
     }
 
-    /// Ends the list with `reopened`, the result of [`Segments::reopen`] for index `at`. No file
-    /// changes until [`Segments::truncate_files`].
+    /// Makes `reopened`, the result of [`Segments::reopen`] for index `at`, the active segment, and
+    /// drops all later segments from the list. No file changes until [`Segments::truncate_files`].
     pub(super) fn cut(&mut self, at: usize, reopened: ActiveSegment) -> Cut {
         let later = self.sealed.drain(at..).skip(1).collect();
         let old_active = self.replace_active(reopened);
         Cut { old_active, later }
     }
 
-    /// Removes the segments of `cut`, newest first, then truncates the active segment's file at byte
-    /// `position` and syncs it.
+    /// Removes the files of the `dropped` segments, newest first, then truncates the active
+    /// segment's file at byte `position` and syncs it.
     pub(super) fn truncate_files(
         &mut self,
         dir: &PartitionDir,

@@ -25,9 +25,9 @@ pub(super) struct LogStart {
     offset: Offset,
     /// The offset in the name of the log start file, if that exists.
     recorded: Option<Offset>,
-    /// See [`LogStart::deletable_below`].
+    /// Segments below this offset can be deleted without recovery reporting them as missing.
     deletable_below: Offset,
-    /// What the checkpoint writer reads.
+    /// The copy of the log's offsets that the checkpoint writer reads from another thread.
     live: Arc<LiveOffsets>,
 }
 
@@ -45,8 +45,9 @@ impl LogStart {
         }
     }
 
-    /// Returns the offset below which recovery would miss no segment: the durable log start offset,
-    /// or the base offset of the last durable segment if that is lower.
+    /// Returns the offset below which segments can be deleted without recovery reporting them as
+    /// missing: the durable log start offset, or the base offset of the last durable segment if
+    /// that is lower.
     pub(super) fn deletable_below(&self) -> Offset {
         self.deletable_below
     }
@@ -103,15 +104,15 @@ impl LogStart {
         let created = state.files.open(&to, Access::Create);
         match state.check_read("create", &to, created) {
             Ok(_) => self.on_file_changed(Some(offset)),
-            // Retention must go on, because it frees space (guarantee `full-disk-tolerance`). Its
-            // next run tries again.
+            // Continue without the log start file on a full disk, because retention must free space
+            // (guarantee `full-disk-tolerance`). The next retention run tries again.
             Err(error) if error.is_transient() => {}
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// Records that the file needs no sync of the directory.
+    /// Records that the log start file is durable, so that the directory needs no sync for it.
     pub(super) fn on_file_durable(&self) {
         self.live.set_start_file_unsynced(false);
     }

@@ -1,4 +1,5 @@
-//! Decides which appends stay in memory instead of being written to their segment at once (ADR 68).
+//! Decides which appends stay in the segment's in-memory tail, a write buffer, instead of being
+//! written to the file at once (ADR 68).
 //!
 //! # Invariant
 //! A batch in memory counts for no acknowledgement until the journal or a flush has made it durable.
@@ -11,37 +12,41 @@ use ottla_types::Offset;
 use super::Log;
 use crate::error::{DiskError, LogError};
 
-/// Copying a larger append costs about as much as writing it.
+/// Only appends up to this size are buffered in memory. Copying a larger append costs about as much
+/// as writing it to the file.
 const APPEND_BYTES_MAX: usize = 8 << 10;
 
-/// From when on the batches of an append may count towards an acknowledgement.
+/// The point from which appended batches may count towards a produce acknowledgement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CountsWhen {
-    /// As with acks=1, or a leader in flush mode `page`. They must survive the end of the process.
+    /// As soon as they are appended, as with acks=1 or on the leader of a topic without fsync. The
+    /// batches must then survive a crash of the process, so they are written to the file at once.
     #[default]
     Appended,
+    /// Only once they are durable. Until then, the batches may stay in memory.
     Flushed,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct TailState {
     counts_when: CountsWhen,
-    /// The appends in a row that could have stayed in memory.
+    /// The number of consecutive appends that were eligible to stay in memory.
     small_appends: u32,
-    /// Whether the last append stayed in memory. If not, the file has all earlier ones too.
+    /// Whether the last append stayed in memory. If false, the segment file has all appends.
     is_in_use: bool,
     /// The log end offset at the last call of [`Log::release_idle_tail`].
     checked_end: Offset,
 }
 
 impl Log {
-    /// Sets when the following appends count.
+    /// Sets the point from which the following appends may count towards an acknowledgement.
     #[inline]
     pub fn set_counts_when(&mut self, counts_when: CountsWhen) {
         self.tail.counts_when = counts_when;
     }
 
-    /// Returns an offset below which the records would survive the end of this process.
+    /// Returns an offset below which all records are in a file, and would survive a crash of this
+    /// process.
     #[inline]
     pub fn written_offset(&self) -> Offset {
         if self.tail.is_in_use {
@@ -51,7 +56,8 @@ impl Log {
         }
     }
 
-    /// Advances [`Log::written_offset`] to the log end offset.
+    /// Writes the batches that are still in memory to the segment file, so that
+    /// [`Log::written_offset`] reaches the log end offset.
     ///
     /// # Errors
     /// The log directory has failed (guarantee `disk-failure-isolation`).
@@ -63,7 +69,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the tail's disk space if nothing was appended since the last call.
+    /// Frees the disk space that is reserved for the in-memory tail, if nothing was appended since
+    /// the last call.
     pub(super) fn release_idle_tail(&mut self) {
         let end = self.log_end_offset();
         if std::mem::replace(&mut self.tail.checked_end, end) == end {
@@ -72,7 +79,7 @@ impl Log {
         }
     }
 
-    /// Adds batches to the active segment's file or to its tail.
+    /// Writes batches to the active segment's file, or buffers them in its in-memory tail.
     pub(super) fn store(&mut self, batches: &mut [IoSlice<'_>]) -> Result<(), DiskError> {
         let bytes = batches.iter().map(|batch| batch.len()).sum();
         let is_small = self.tail.counts_when == CountsWhen::Flushed

@@ -99,7 +99,8 @@ impl Log {
         }
         self.prepare_truncation(offset.min(truncated.end().offset))?;
         let cut = self.segments.cut(at, truncated);
-        // Do this before any step that can fail, or later appends would count as flushed.
+        // Lower the flushed offset before any step that can fail, or later appends would count as
+        // flushed.
         self.flushed.limit_offset(self.log_end_offset());
         let damage = self.reader().corruption();
         let damage = damage.filter(|damage| damage.offset < offset);
@@ -123,7 +124,8 @@ impl Log {
     /// this call succeeds.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.dir.state().ensure_online()?;
-        // An electable replica may become the leader before it has its leader's producer state
+        // Record the producer ids before the batches are deleted: if this replica is electable, it
+        // may become the leader before it has received the producer state of the current leader
         // (guarantee `idempotent-writes`).
         if offset > Offset::ZERO && offset <= self.log_end_offset() {
             self.producers.record_unsaved(&self.dir, None)?;
@@ -131,14 +133,14 @@ impl Log {
         self.restart_at(offset)
     }
 
-    /// Returns whether a truncation or a quarantine has failed halfway. Until it is repeated, the log's
-    /// offsets describe records whose files are gone.
+    /// Returns whether a truncation or a quarantine has failed halfway. Until that operation is
+    /// repeated, the log's offsets describe records whose files are gone.
     pub fn is_detached(&self) -> bool {
         self.segments.is_detached()
     }
 
-    /// Returns the offset with which [`Log::truncate_fully_and_start_at`] must be repeated, if that is
-    /// what has left the log [detached](Log::is_detached).
+    /// If a failed [`Log::truncate_fully_and_start_at`] has left the log
+    /// [detached](Log::is_detached), returns the offset with which that call must be repeated.
     pub fn unfinished_restart(&self) -> Option<Offset> {
         match self.segments.detached()? {
             Detached::RestartAt(offset) => Some(offset),
@@ -146,11 +148,12 @@ impl Log {
         }
     }
 
-    /// Like [`Log::truncate_fully_and_start_at`], without the record of the producers, so that a failed
-    /// append can roll back on a full disk.
+    /// Like [`Log::truncate_fully_and_start_at`], but does not record the producer ids on disk, so
+    /// that a failed append can roll back on a full disk.
     fn restart_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.derived.swap.complete(self.dir.state())?;
-        // Batches below the log start offset go too, and a replay would create their segments again.
+        // Invalidate all journal entries, even those below the log start offset: a replay would
+        // create their deleted segments again.
         self.journaling.invalidate_from(&self.dir, Offset::ZERO)?;
         self.prepare_truncation(offset.min(self.start.offset()))?;
         self.segments
@@ -221,14 +224,15 @@ impl Log {
     pub(super) fn prepare_truncation(&mut self, offset: Offset) -> Result<(), LogError> {
         self.journaling.invalidate_from(&self.dir, offset)?;
         self.segments.prepare_truncation(&self.dir, offset)?;
-        // In flush mode `page` the checkpointed high watermark can exceed the flushed offset.
+        // For a topic without fsync, the checkpointed high watermark can exceed the flushed offset.
         let high_watermark = self.flushed.begin_truncation();
         if self.flushed.offset() > offset {
-            // Do this while a full disk can still stop the truncation.
+            // Save the producer state of deleted segments now, while a full disk can still stop the
+            // truncation without harm.
             self.rebuild().keep_deleted_producers(offset)?;
         } else if high_watermark <= offset {
-            // No checkpoint exceeds the offset, so no file is needed. This lets a failed append roll
-            // back on a full disk.
+            // No checkpoint exceeds the offset, so no `recovery-floor` file is needed. This lets a
+            // failed append roll back on a full disk.
             return Ok(());
         }
         Ok(self.flushed.lower_floor(&self.dir, offset)?)

@@ -1,10 +1,10 @@
-//! Records producer ids in the name of a file, before a log drops batches that no snapshot covers. A
-//! name needs no data block, so this works on a disk that has no room for a snapshot (guarantees
-//! `idempotent-writes`, `full-disk-tolerance`).
+//! Records producer ids in the name of a file, before a log deletes batches that no snapshot
+//! covers. A file name needs no data block, so this works on a disk that is too full for a snapshot
+//! (guarantees `idempotent-writes`, `full-disk-tolerance`).
 //!
 //! # Invariant
-//! The file's name is durable before any segment is removed, and stays until a durable snapshot covers the
-//! removed offsets.
+//! The file's name is durable before any segment is removed, and stays until a durable snapshot
+//! covers the removed offsets.
 
 use std::io;
 use std::path::Path;
@@ -26,15 +26,16 @@ pub(super) struct UnsavedProducers {
 }
 
 impl UnsavedProducers {
-    /// Takes note of a file in the partition directory, if it is this one.
+    /// Remembers `name`, a file in the partition directory, if it is the `unsaved-producers` file.
     pub(super) fn on_file_found(&mut self, name: &str) {
         if name.starts_with(PREFIX) {
             self.name = Some(name.to_owned());
         }
     }
 
-    /// Returns the producer state of a log whose first batches are gone without a snapshot. An
-    /// `outdated` state gives only its ids, because it would take a retry of those batches for new.
+    /// Returns the producer state of a log whose first batches were deleted without a snapshot.
+    /// Only the producer ids are taken from the `outdated` state, because its old sequence numbers
+    /// would let a retry of a deleted batch pass as new.
     pub(super) fn state_after_loss(&self, outdated: &Producers) -> Producers {
         let mut state = Producers::default();
         state.forgotten = self.ids_with(outdated);
@@ -42,11 +43,11 @@ impl UnsavedProducers {
         state
     }
 
-    /// Adds the ids of `producers`. If the disk is too full for a new file, it renames `spare`, a
-    /// file that the caller is about to delete.
+    /// Adds the ids of `producers` to the file name. If the disk is too full for a new file, reuses
+    /// `spare`, a file that the caller is about to delete, by renaming it.
     ///
     /// # Errors
-    /// The directory cannot be changed, so the batches must stay.
+    /// Fails if the directory cannot be changed. The caller must then keep the batches.
     pub(super) fn record(
         &mut self,
         state: &DirState,
@@ -64,19 +65,22 @@ impl UnsavedProducers {
             return Ok(());
         }
         let path = dir.join(&name);
-        let rename = |from: Option<&str>| match from
-            .map(|from| state.files.rename(&dir.join(from), &path))
-        {
-            None => Ok(false),
-            Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Some(renamed) => state.check_write("rename", &path, renamed).map(|()| true),
+        // Returns false if there is no such file to rename.
+        let rename = |from: Option<&str>| {
+            let Some(from) = from else { return Ok(false) };
+            match state.files.rename(&dir.join(from), &path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+                renamed => state.check_write("rename", &path, renamed).map(|()| true),
+            }
         };
-        if !rename(self.name.as_deref())?
-            && let Err(error) =
-                state.check_read("create", &path, state.files.open(&path, Access::Create))
-            && !(error.is_transient() && rename(spare)?)
-        {
-            return Err(error);
+        if !rename(self.name.as_deref())? {
+            let created = state.files.open(&path, Access::Create);
+            if let Err(error) = state.check_read("create", &path, created) {
+                let has_reused_spare = error.is_transient() && rename(spare)?;
+                if !has_reused_spare {
+                    return Err(error);
+                }
+            }
         }
         self.name = Some(name);
         Ok(())

@@ -70,8 +70,9 @@ impl LogView<'_> {
         Ok(None)
     }
 
-    /// Returns whether a lookup of `offset` may find the wrong batch. No checksum covers a base offset,
-    /// and in a compacted log one that is too high shows only as an overlap with the batch after it.
+    /// Returns whether a lookup of `offset` may find the wrong batch because of a corrupt base
+    /// offset. No checksum covers the base offset, and in a compacted log a value that is too high
+    /// shows only as an overlap with the next batch.
     pub(super) fn may_be_shifted(&self, offset: Offset) -> bool {
         let overlaps_next = || {
             let segment = self

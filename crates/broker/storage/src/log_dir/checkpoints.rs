@@ -25,9 +25,10 @@ use crate::names;
 const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-/// Ottla-specific file that lists the logs in flush mode `page`: see [`page_logs`].
+/// Ottla-specific file that lists the logs of topics without fsync: see [`page_logs`].
 const PAGE_LOGS: &str = "ottla-page-logs";
-/// Ottla-specific file in the same format. It lists the logs that have had records, by topic id.
+/// Ottla-specific file that lists the logs that have had records, by topic id. It has the format of
+/// [`PAGE_LOGS`].
 const WRITTEN_LOGS: &str = "ottla-written-logs";
 
 /// Maximum size of a checkpoint file. A larger file is ignored.
@@ -48,7 +49,8 @@ pub struct PartitionMarks {
 }
 
 impl PartitionMarks {
-    /// Returns `None` if a truncation has outdated the offsets.
+    /// Caps the offsets at the open log's current state. Returns `None` if the log was truncated
+    /// since the offsets were read.
     fn clamped(&self, state: &DirState, key: &Key) -> Option<ClampedOffsets> {
         let recovery_point = self.recovery_point;
         let high_watermark = self.high_watermark;
@@ -82,12 +84,13 @@ pub(super) struct Checkpoints {
     /// Deleted partitions that the checkpoint files may still list. The files must be rewritten
     /// before a new partition reuses the name.
     pub(super) stale_on_disk: BTreeSet<Key>,
-    /// The content of [`WRITTEN_LOGS`] at startup. It stays in the file until the controller knows
-    /// which of these logs are gone.
+    /// The logs that [`WRITTEN_LOGS`] listed at startup. They stay in that file until the
+    /// controller knows which of them are missing.
     pub(super) written_before: BTreeSet<PartitionId>,
 }
 
-/// The content of the files that are rewritten only when it changes. Its lock orders all writes.
+/// The current content of the checkpoint files that are rewritten only when they change. The lock
+/// around this value serializes all checkpoint writes.
 #[derive(Debug)]
 pub(super) struct OnDisk {
     page_logs: BTreeSet<Key>,
@@ -189,7 +192,8 @@ impl Checkpoints {
         self.owners.remove(key);
     }
 
-    /// Lowers the entries of the open logs that were truncated since they submitted them.
+    /// Lowers the checkpoint entries of the open logs that were truncated after they submitted
+    /// their offsets.
     fn apply_truncations(&mut self, state: &DirState) {
         let submitted = |key: &Key| state.live(key).map(|live| live.submitted());
         for (key, point) in &mut self.recovery_points {
@@ -230,7 +234,8 @@ impl LogDir {
     /// Returns whether a partition is known to have had no record in this log directory, or was
     /// deleted from it. Call it at startup, for a partition without a directory.
     pub fn was_never_written(&self, id: PartitionId) -> bool {
-        // Earlier releases do not mark new logs.
+        // Below feature level 3, new logs are not recorded, so nothing proves that a log was never
+        // written.
         self.level() >= Level::V3
             && !self.failed()
             && self.stray_count_of(StrayKind::WholeLog) == 0
@@ -347,7 +352,8 @@ impl LogDir {
         for id in &on_disk.written {
             self.new_logs.unmark(&self.state, *id);
         }
-        // A partition that was deleted during the write is still in the files.
+        // Clear only the keys that were stale before the write: a partition that was deleted during
+        // the write is still in the files.
         self.checkpoints
             .lock()
             .stale_on_disk
@@ -355,7 +361,7 @@ impl LogDir {
         self.write_page_logs(on_disk, page_logs)
     }
 
-    /// Persists the list of logs in flush mode `page`, if it has changed.
+    /// Writes the list of logs without fsync, if it has changed.
     fn write_page_logs(&self, on_disk: &mut OnDisk, logs: BTreeSet<Key>) -> Result<(), DiskError> {
         if logs != on_disk.page_logs {
             let path = self.path().join(PAGE_LOGS);

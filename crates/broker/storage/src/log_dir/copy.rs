@@ -1,7 +1,9 @@
-//! The copy of an open log in another log directory: `<topic>-<partition>.<topic id>-future`.
+//! Copies an open log to another log directory, for a move between disks. The copy's directory is
+//! named `<topic>-<partition>.<topic id>-future`.
 //!
-//! Segments are copied through the log's reader, so its owner is not involved until the switch
-//! (`moves.rs`). Each step first drops what retention, truncation or compaction has outdated.
+//! Segments are copied through the log's reader, so the log's owner is not involved until the final
+//! switch to the copy (`moves.rs`). Each step first drops the copied segments that retention,
+//! truncation or compaction has outdated.
 //!
 //! # Invariant
 //! Copied bytes are kept only while they are known to be a prefix of the same segment.
@@ -21,9 +23,10 @@ use crate::reader::{LogReader, Shared, Snapshot};
 use crate::segment::Segment;
 
 const CHUNK_BYTES: u64 = 1 << 20;
-/// A segment is synced after this much, so that the target's other syncs never wait for more.
+/// A copied segment is synced after this many bytes, so that other fsyncs on the target disk never
+/// wait behind more data.
 const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
-/// The number of newest producer snapshots that a log takes along.
+/// How many of the newest producer snapshots are copied.
 const SNAPSHOTS: usize = 3;
 const INDEXES: [&str; 2] = [names::OFFSET_INDEX, names::TIME_INDEX];
 
@@ -32,7 +35,7 @@ const INDEXES: [&str; 2] = [names::OFFSET_INDEX, names::TIME_INDEX];
 pub struct LogCopy {
     target: Arc<DirState>,
     pub(super) dir: PathBuf,
-    /// Whether `dir` exists and holds only what is listed here.
+    /// Whether `dir` exists and holds only the files listed in `segments` and `attachments`.
     is_created: bool,
     segments: BTreeMap<Offset, CopiedSegment>,
     /// The copied files that the log itself does not write, such as a coordinator's checkpoint.
@@ -41,7 +44,8 @@ pub struct LogCopy {
 
 #[derive(Debug)]
 struct CopiedSegment {
-    /// The source as last seen. Weak, so that a deleted segment's space is freed.
+    /// The source segment as last seen. The reference is weak, so that a deleted segment's space is
+    /// freed.
     source: Weak<Segment>,
     source_file: Weak<dyn File>,
     generation: u64,
@@ -52,7 +56,8 @@ struct CopiedSegment {
 }
 
 impl CopiedSegment {
-    /// Only a truncation changes the bytes of a file, and it replaces the [`Segment`].
+    /// Returns whether the copied bytes are still a prefix of the source segment. Only a truncation
+    /// changes bytes in a file, and it replaces the [`Segment`].
     fn is_prefix_in(&self, base_offset: Offset, snapshot: &Snapshot) -> bool {
         let segment = &snapshot.segments[snapshot.index_of(base_offset)];
         self.source_file.ptr_eq(&Arc::downgrade(&segment.file))
@@ -111,7 +116,8 @@ impl LogCopy {
         self.segments.values().map(|copied| copied.bytes).sum()
     }
 
-    /// Returns how far the copy has come in `log`. Within a segment, this is estimated from sizes.
+    /// Returns the offset up to which `log` has been copied. Within a segment, the offset is
+    /// estimated from the byte counts.
     pub fn end_offset(&self, log: &LogReader) -> Offset {
         let snapshot = log.shared().snapshot.load();
         for segment in &snapshot.segments {
@@ -139,8 +145,8 @@ impl LogCopy {
         copied.map_or(0, |copied| copied.bytes)
     }
 
-    /// Copies about `bytes_max` more, and blocks for that. Returns the bytes copied, and whether the
-    /// copy has reached the log's end and is synced.
+    /// Copies about `bytes_max` more bytes, blocking on the disk. Returns the bytes copied, and
+    /// whether the copy has reached the log's end and is synced.
     ///
     /// # Errors
     /// A disk failed or is full, or the log changed during a read. The step can be repeated.
@@ -179,7 +185,8 @@ impl LogCopy {
             .filter(|name| is_state(name))
         {
             if snapshot_of(name).is_none_or(|offset| Some(&offset) >= oldest_kept) {
-                // Transaction indexes and Kafka's snapshots have checksums, and can be rebuilt.
+                // Transaction indexes and Kafka's snapshots need no fsync: they have checksums, and
+                // can be rebuilt.
                 let needs_sync = names::parse_segment_file(name)
                     .is_none_or(|(_, suffix)| suffix == names::PRODUCERS);
                 self.copy_file(log, name, needs_sync)?;
@@ -258,7 +265,8 @@ impl LogCopy {
         Ok((bytes, true))
     }
 
-    /// Returns the size of a segment's indexes, or `None` if one is missing, as during a swap.
+    /// Copies a segment's index files and returns their size. `None` if an index is missing, as
+    /// while compaction swaps the segment.
     fn copy_indexes(&self, log: &Shared, base: Offset) -> Result<Option<u64>, DiskError> {
         let mut total = Some(0);
         for suffix in INDEXES {
@@ -332,7 +340,7 @@ fn copy_range(
     Ok(())
 }
 
-/// Returns whether a file changes with the log, and so is copied at the switch.
+/// Returns whether a file changes with the log, and so is copied only at the final switch.
 fn is_state(name: &str) -> bool {
     use names::{CLEANER_MARKS, EPOCHS, PARTITION_METADATA, PRODUCERS, SNAPSHOT, TXN_INDEX};
     let suffix = names::parse_segment_file(name).map(|(_, suffix)| suffix);
@@ -347,7 +355,8 @@ fn is_state(name: &str) -> bool {
         || names::parse_log_start_file(name).is_some()
 }
 
-/// Returns whether a file is neither part of the log nor temporary, so that any version of it does.
+/// Returns whether a file is neither part of the log nor temporary. Such a file is copied once,
+/// because any version of it is valid.
 fn is_attachment(name: &str) -> bool {
     if names::parse_segment_file(name).is_some() {
         return name.ends_with(names::LOST) || name.ends_with(names::CUT);

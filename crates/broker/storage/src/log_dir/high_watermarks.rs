@@ -1,8 +1,9 @@
 //! Saves the high watermarks that have moved since the last checkpoint, with one write and one sync.
 //! After a crash they show whether the records that a new leader lacks were committed (ADR 63).
 //!
-//! Two files are overwritten in turn, so a torn write leaves the other one. Each holds a list of
-//! entries, and zeros up to a whole page: topic id (16 bytes), partition (`i32`), offset (`i64`).
+//! Two files are overwritten alternately, so that a torn write leaves the other file intact. Each
+//! file holds a list of entries, padded with zeros to a whole page. An entry is a topic id (16
+//! bytes), a partition (`i32`) and an offset (`i64`).
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,8 @@ type Offsets = BTreeMap<PartitionId, Offset>;
 
 #[derive(Debug)]
 pub(super) struct RecentHighWatermarks {
-    /// Never locked during disk access, because shards read it.
+    /// The saved high watermarks. This lock is never held during disk access, because shards take
+    /// it.
     offsets: Mutex<Offsets>,
     /// The index in [`FILES`] of the next write. Locked during that write.
     next_file: Mutex<usize>,
@@ -55,7 +57,8 @@ impl RecentHighWatermarks {
         })
     }
 
-    /// Drops the entries of deleted logs, which a late save can have added again.
+    /// Drops the entries of deleted logs, which a save that raced with the deletion can have added
+    /// again.
     pub(super) fn retain(&self, exists: impl Fn(PartitionId) -> bool) {
         self.offsets.lock().retain(|id, _| exists(*id));
     }
@@ -70,8 +73,9 @@ impl RecentHighWatermarks {
 }
 
 impl LogDir {
-    /// Returns the last high watermark that was saved for a log, or zero if its checkpoint is as
-    /// recent. Returns `None` at a feature level that saves none. Does not access the disk.
+    /// Returns the last high watermark that was saved for a log, or zero if the log's checkpoint is
+    /// at least as recent. Returns `None` below the feature level that saves high watermarks. Does
+    /// not access the disk.
     pub fn saved_high_watermark(&self, id: PartitionId) -> Option<Offset> {
         let saved = self.high_watermarks.offsets.lock().get(&id).copied();
         (self.level() >= RECENT_HIGH_WATERMARKS.level).then(|| saved.unwrap_or_default())
@@ -96,12 +100,14 @@ impl LogDir {
         let path = state.path.join(FILES[*next_file]);
         let file = state.check_read("create", &path, state.files.open(&path, Access::Create))?;
         if state.check_read("stat", &path, file.size())? != bytes.len() as u64 {
-            // The file may be new.
+            // The size differs, so the file may be new, and its directory entry must be made
+            // durable.
             state.sync_dir(&state.path)?;
             state.check_write("resize", &path, file.set_size(bytes.len() as u64))?;
         }
         state.check_write("write", &path, write_bytes_at(&*file, &bytes, 0))?;
-        // Unlike a log's sync, this one can be repeated after a full disk, along with the write.
+        // A full disk during this fsync need not fail the directory, unlike for a log: the next
+        // call rewrites the whole file.
         state.check_write("sync", &path, file.sync())?;
         *next_file = (*next_file + 1) % FILES.len();
         Ok(())
@@ -121,7 +127,7 @@ fn encode(offsets: &Offsets) -> Vec<u8> {
     file
 }
 
-/// Returns `None` for the padding.
+/// Decodes one entry. Returns `None` for the zero padding at the end of the file.
 fn decode_entry(mut entry: &[u8]) -> Option<(PartitionId, Offset)> {
     let id = PartitionId {
         topic_id: TopicId::new(Uuid::from_u128(entry.get_u128()))?,

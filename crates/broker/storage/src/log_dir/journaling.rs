@@ -24,8 +24,8 @@ impl LogDir {
         self.journal.stats()
     }
 
-    /// Runs the commits of many logs with one sync of the journal. `T` identifies each for the caller.
-    /// Calls may overlap.
+    /// Makes the appends of many logs durable with one journal sync. `T` identifies each log for
+    /// the caller. Calls may overlap.
     #[must_use]
     pub fn sync_journal<T>(
         &self,
@@ -33,7 +33,8 @@ impl LogDir {
         now: MonotonicMs,
     ) -> Vec<(T, CommitDone)> {
         let entries = Vec::from_iter(commits.iter().flat_map(|(_, commit)| &commit.entries));
-        // After a fatal error the directory is offline, which the logs then report.
+        // Treat an error as "nothing is durable". A fatal error has taken the directory offline,
+        // which each log then reports.
         let durable = self.journal.write_and_sync(&entries, now).unwrap_or(0);
         let mut needed = 0;
         let end = |(id, commit): (T, Commit)| {

@@ -1,9 +1,9 @@
 //! Keeps a binary away from files that it cannot read (ADR 35).
 //!
 //! # Invariants
-//! * [`check_formats`] runs before anything is written. It refuses a directory with a newer file, so
-//!   the code that later finds a file unreadable may take it for corrupt.
-//! * A file of some level is written only once [`LogDir::level`] has reached it.
+//! * [`check_formats`] runs before anything is written. It refuses a directory with a file of a
+//!   newer feature level, so code that later cannot parse a file may treat it as corrupt.
+//! * A file of some feature level is written only once [`LogDir::level`] has reached that level.
 
 use std::path::Path;
 
@@ -15,16 +15,18 @@ use crate::error::{DiskError, ForeignFile};
 use crate::files::{Access, Entry, Files, read_full_at};
 use crate::{names, parallel};
 
-/// How the private files of builds before 0.2.0 began, in name and in content.
+/// The prefix of both the name and the content of Ottla's own files in development builds before
+/// 0.2.0.
 const UNRELEASED: &str = "ottla-";
 
 impl LogDir {
-    /// Returns the highest level whose files may be written here.
+    /// Returns the highest feature level whose file formats may be written in this directory.
     pub fn level(&self) -> Level {
         self.state.level()
     }
 
-    /// Durably records a finalized level, unless it or a higher one is recorded already.
+    /// Durably records a finalized feature level, unless that level or a higher level is already
+    /// recorded.
     ///
     /// # Errors
     /// The directory cannot be written, and keeps its level.
@@ -39,7 +41,8 @@ impl LogDir {
         Ok(())
     }
 
-    /// Checks that no file in a partition directory is above this directory's level.
+    /// Checks that no file in a partition directory needs a higher feature level than this log
+    /// directory has.
     pub(super) fn check_level_of(&self, dir: &Path) -> Result<(), ForeignFile> {
         let min = Level::V1;
         let max = self.level();
@@ -47,8 +50,8 @@ impl LogDir {
     }
 }
 
-/// Reads the header of every private file in `dir` and its subdirectories. Writes nothing, and
-/// leaves missing and damaged files to recovery.
+/// Checks the format version of every Ottla-specific file in `dir` and its subdirectories. Writes
+/// nothing, and leaves missing and damaged files to recovery.
 ///
 /// # Errors
 /// A file needs another version of Ottla.
@@ -71,12 +74,14 @@ fn check_files(
             if entry.name.starts_with(UNRELEASED) && header.starts_with(UNRELEASED.as_bytes()) {
                 return Err(ForeignFile::Unreleased(path));
             }
-            // The prefix includes the temporary file from which the level file is renamed.
+            // Only the level file may name a feature level above the newest file format. The prefix
+            // also matches the temporary file from which the level file is renamed.
             let mut supported = supported;
             if !entry.name.starts_with(LEVEL_FILE) {
                 supported.max = supported.max.min(FORMAT_LEVEL_MAX);
             }
-            // Only the level file shows that a directory is too old: other files keep old layouts.
+            // Only the level file can show that a directory is too old, because other files keep
+            // their old formats at newer feature levels.
             let counts = |level: &Level| *level > supported.max || entry.name == LEVEL_FILE;
             if let Some(Err(error)) = level_of(&header)
                 .filter(counts)
@@ -91,14 +96,16 @@ fn check_files(
     parallel::map(&entries, check).into_iter().collect()
 }
 
-/// Excludes Kafka's files, of which there are many, and whose first bytes a client may choose.
+/// Returns whether a file may start with Ottla's format header. Files in Kafka's formats are
+/// excluded: there are many, and a client may choose their first bytes.
 fn may_have_envelope(name: &str) -> bool {
     use names::{LOG, OFFSET_INDEX, SNAPSHOT, TIME_INDEX, TXN_INDEX};
     let is_kafkas = |part| [LOG, OFFSET_INDEX, TIME_INDEX, TXN_INDEX, SNAPSHOT].contains(&part);
     !name.split('.').any(is_kafkas) && ![names::EPOCHS, names::PARTITION_METADATA].contains(&name)
 }
 
-/// Returns the recorded level. Without an intact file it is the lowest, until it is raised again.
+/// Returns the directory's recorded feature level, or the lowest level if the level file is missing
+/// or damaged.
 pub(super) fn read(files: &dyn Files, dir: &Path) -> Level {
     level_of(&read_header(files, &dir.join(LEVEL_FILE))).unwrap_or(Level::V1)
 }
@@ -127,7 +134,7 @@ mod tests {
     };
 
     #[test]
-    fn the_level_of_a_directory_only_rises_and_keeps_older_binaries_out() {
+    fn the_feature_level_of_a_directory_only_rises_and_keeps_older_binaries_out() {
         let dir = tempfile::tempdir().unwrap();
         let open = || {
             LogDir::open(dir.path(), BrokerId(1), Arc::new(OsFiles))
@@ -144,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_file_is_refused_and_a_corrupt_one_is_left_to_recovery() {
+    fn a_file_of_another_version_is_refused_and_a_corrupt_file_is_left_to_recovery() {
         let newer = level_file(Level(9));
         for (name, bytes, refusal) in [
             ("t-0/cleaner-marks", &newer[..], "ottla.version 9"),
@@ -177,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_level_does_not_admit_files_of_an_unknown_format() {
+    fn a_supported_feature_level_does_not_admit_files_of_an_unknown_format() {
         let max = Level(FORMAT_LEVEL_MAX.0 + 1);
         let dir = tempfile::tempdir().unwrap();
         for (name, is_admitted) in [

@@ -1,11 +1,12 @@
 //! Moves a log between two log directories of one broker (ADR 47).
 //!
-//! The switch syncs and marks the source, completes the copy, gives it the partition's name, and
-//! renames the source for deletion. Each step is durable before the next.
+//! The final switch syncs and marks the source, completes the copy, gives the copy the partition's
+//! directory name, and renames the source for deletion. Each step is durable before the next.
 //!
 //! # Invariants (guarantee `safe-reassignment`)
-//! * At every moment, a complete log has the partition's name in one of the directories.
-//! * While both have it, they hold the same records and nothing is appended.
+//! * At every moment, one of the two log directories has a complete log under the partition's name.
+//! * While both directories have such a log, the logs hold the same records and nothing is
+//!   appended.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,9 +21,10 @@ use crate::files::{Access, Entry};
 use crate::log::Log;
 use crate::names;
 
-/// Marks the source of a switch. Opening the log removes it, like every temporary file.
+/// The marker file in the source directory during the final switch. Opening the log removes it,
+/// like every temporary file.
 const MOVING: &str = "moving.tmp";
-/// The most that a switch copies while the log's owner waits.
+/// The maximum number of bytes that the final switch copies while the log's owner waits.
 const TAIL_BYTES_MAX: u64 = 16 << 20;
 
 impl LogDir {
@@ -32,8 +34,8 @@ impl LogDir {
         LogCopy::new(Arc::clone(&self.state), dir)
     }
 
-    /// Creates the directory of `copy`, once no purge or import can be renaming an earlier one of
-    /// that name. Call [`LogDir::set_moving_in`] first.
+    /// Creates the directory of `copy`, after waiting for any stray purge or import that may be
+    /// renaming an earlier copy with that name. Call [`LogDir::set_moving_in`] first.
     ///
     /// # Errors
     /// This log directory is offline, or the copy's directory cannot be replaced or synced. The next
@@ -59,7 +61,7 @@ impl LogDir {
     /// `None` if `copy` needs more steps first. Call [`LogDir::purge_deleted`] on `source` later.
     ///
     /// # Errors
-    /// `log` stays in use then, unless its directory has failed.
+    /// After an error, `log` stays in use, unless its directory has failed.
     pub fn take_over(
         &self,
         source: &LogDir,
@@ -70,7 +72,8 @@ impl LogDir {
     ) -> Result<Option<Log>, LogDirError> {
         let reader = log.reader();
         let shared = reader.shared();
-        // The indexes of a segment that compaction is swapping in would have to be rebuilt.
+        // Postpone the switch while compaction swaps a segment, whose indexes would have to be
+        // rebuilt, or while the log has quarantined files.
         let is_busy = |entry: &Entry| {
             entry.name.ends_with(names::SWAP) || entry.name.ends_with(names::DAMAGED)
         };
@@ -85,7 +88,8 @@ impl LogDir {
         source.state.check_read("create", &marker, created)?;
         let moved = self.switch(source, log, copy, high_watermark, now);
         if moved.is_err() {
-            // The source stays current, so a twin on a disk that has just failed must not replace it.
+            // The source stays in use, so remove its marker. Otherwise the next startup could
+            // replace it with an outdated copy on the disk that has just failed.
             source.state.remove_file(&marker)?;
             source.state.sync_dir(log.path())?;
         }
@@ -104,7 +108,7 @@ impl LogDir {
         let shared = reader.shared();
         log.sync_all()?;
         copy.finish(shared, &list(shared)?)?;
-        // The source lacks this file if its disk was full.
+        // Create the log start file explicitly, because the source lacks it if its disk was full.
         copy.create_file(&copy.dir.join(names::log_start_file(log.log_start_offset())))?;
         self.state.sync_dir(&copy.dir)?;
 
@@ -129,8 +133,8 @@ impl LogDir {
         if moved.is_err() {
             self.delete_partition(&topic, id.partition)?;
         }
-        // If this fails the disk, the controller learns that its logs are outdated (guarantee
-        // `stale-disks-detected`).
+        // Make the deletion of the unused log durable. If the sync fails the disk, the controller
+        // learns that the disk's logs are outdated (guarantee `stale-disks-detected`).
         let _ = loser.state.sync_dir(loser.path());
         moved
     }
@@ -142,7 +146,7 @@ impl LogDir {
         id: PartitionId,
     ) -> Result<(), DiskError> {
         self.drop_stale_checkpoints(&(topic.to_owned(), id.partition))?;
-        // This fails while the directory of a deleted topic has the name.
+        // The rename fails while the directory of a deleted topic still has the partition's name.
         let to = self.partition_path(topic, id.partition);
         let renamed = self.state.files.rename(&copy.dir, &to);
         self.state.check_read("rename", &copy.dir, renamed)?;
@@ -169,7 +173,8 @@ impl LogDir {
                 .high_watermarks
                 .insert(key.clone(), high_watermark);
         }
-        // Work that began on the source must not pass for work on this log.
+        // Give the new log a higher generation, so that flushes that began on the source do not
+        // count for it.
         self.state.skip_generations(log.generation());
         let config = log.config().clone();
         let (moved, found) = self.open_reserved(log.topic(), log.id(), key, config, true, now)?;
@@ -180,8 +185,8 @@ impl LogDir {
         Ok(moved)
     }
 
-    /// Deletes the sources of switches that ended after the copy in `other` got its name. Call it
-    /// at startup, before opening any log.
+    /// Completes interrupted moves to `other`: deletes each source log whose copy already has the
+    /// partition's name there. Call it at startup, before opening any log.
     ///
     /// # Errors
     /// Either directory cannot be read or synced, or a source cannot be deleted. The remaining

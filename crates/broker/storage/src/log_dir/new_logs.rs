@@ -1,6 +1,6 @@
 //! Marks the logs that may have records which no checkpoint shows yet, with empty files in the log
-//! directory. At startup they tell a partition directory that was removed from one that a crash kept
-//! from being created (ADR 63).
+//! directory. At startup, a marker distinguishes a partition directory that was lost from a
+//! directory that a crash kept from being created (ADR 63).
 //!
 //! # Invariant
 //! From before its first append until its deletion, a log has a marker or is in `ottla-written-logs`.
@@ -42,7 +42,8 @@ impl NewLogs {
         Ok(())
     }
 
-    /// Removes a log's marker, if it has one. One that cannot be removed only adds caution.
+    /// Removes a log's marker, if it has one. A failure is ignored: a leftover marker only means
+    /// that the log may have had records.
     pub(super) fn unmark(&self, state: &DirState, id: PartitionId) {
         if self.contains(id) && state.remove_file(&path(state, id)).is_ok() {
             self.0.lock().remove(&id);

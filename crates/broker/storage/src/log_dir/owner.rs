@@ -76,7 +76,8 @@ impl DirOwner {
     }
 }
 
-/// Returns whether any partition, or Kafka's metadata log, has a segment. Formatting creates none.
+/// Returns whether any partition, or Kafka's metadata log, has a segment. A directory that Kafka
+/// has only formatted has none.
 pub(super) fn holds_logs(files: &dyn Files, dir: &Path) -> Result<bool, DiskError> {
     for entry in check_partition_read("list", dir, files.list(dir))? {
         let is_log = entry.name == names::KAFKA_METADATA_DIR

@@ -1,7 +1,8 @@
-//! The file that lists the logs in flush mode `page`, which acknowledge records before fsync.
+//! The file that lists the logs of topics without fsync, which acknowledge records from the page
+//! cache.
 //!
-//! Their checkpointed high watermark does not imply durability, and recovery must know this before
-//! topic configurations are available.
+//! The checkpointed high watermark of such a log does not imply durability, and recovery must know
+//! this before topic configurations are available.
 //!
 //! # Invariants
 //! * A log is added before a high watermark above its flushed offset is checkpointed, and removed

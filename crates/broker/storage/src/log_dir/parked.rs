@@ -1,18 +1,18 @@
-//! Parked directories: partition logs that stay on disk under another name, and are not served.
+//! Set-aside directories: partition logs that stay on disk under another name, and are not served.
 //!
 //! | reason | name | returns by |
 //! |---|---|---|
 //! | [`Parked::Stray`] | `<topic>-<partition>.<id>-stray`, as in Kafka | an import |
-//! | [`Parked::SoftDeleted`] | `<topic>-<partition>.<topic id>-soft_deleted` | an undelete |
+//! | [`Parked::SoftDeleted`] | `<topic>-<partition>.<topic id>-retained` | an undelete |
 //!
 //! This file finds, claims, deletes and brings back a directory, whatever its reason. The
 //! submodules add what only one reason needs.
 //!
 //! # Invariants
-//! * Only [`LogDir::delete_parked`] deletes a parked directory (guarantee
+//! * Only [`LogDir::delete_parked`] deletes a set-aside directory (guarantee
 //!   `no-unrequested-deletion`).
-//! * A parked directory is renamed only under a claim, so never by two threads at once.
-//! * After a crash the records are under the old name or the new one, and the step can be repeated.
+//! * A set-aside directory is renamed only under a [`Claim`], so never by two threads at once.
+//! * After a crash the records are under the old or the new name, and the step can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -38,22 +38,24 @@ mod strays;
 pub(super) use marks::{MARKS, Marks};
 pub use strays::Stray;
 
-/// Why a directory is parked, with the id that identifies it in its log directory.
+/// Why a partition directory was set aside, with the id that identifies it in its log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parked {
-    /// The metadata does not account for its records, so it stays until an operator decides
-    /// (guarantee `no-unrequested-deletion`).
+    /// The metadata does not account for the directory's records, so they stay until an operator
+    /// imports or purges them (guarantee `no-unrequested-deletion`).
     Stray(Uuid),
-    /// Its topic was deleted, and can still be undeleted (guarantee `complete-undelete`).
+    /// The directory's topic was deleted, and can still be undeleted (guarantee
+    /// `complete-undelete`).
     SoftDeleted(PartitionId),
 }
 
-/// What the name of a parked directory tells.
+/// The information in the name of a set-aside directory.
 #[derive(Debug)]
 pub(super) struct ParkedDir {
     pub(super) name: String,
     reason: Parked,
-    /// The topic name, truncated if it was read from a directory name that had no room for it.
+    /// The topic name. It is truncated if it was parsed from a directory name that was too short
+    /// for it.
     topic: String,
     partition: PartitionIndex,
 }
@@ -72,32 +74,36 @@ impl ParkedDir {
         }
     }
 
-    /// Parses a directory name. The copy of a move is a stray unless it is `moving_in`. Its id is
-    /// derived from the partition and `directory_id`.
+    /// Parses a directory name. The unfinished copy of a move between disks counts as a stray
+    /// unless its partition is in `moving_in`; that stray's id is derived from the partition and
+    /// `directory_id`.
     fn parse(
         name: &str,
         moving_in: &BTreeSet<PartitionId>,
         directory_id: Uuid,
     ) -> Option<ParkedDir> {
-        let (topic, partition, reason) =
-            if let Some((topic, id)) = names::parse_soft_deleted_dir(name) {
-                (topic, id.partition, Parked::SoftDeleted(id))
-            } else if let Some((topic, id)) = names::parse_future_dir(name)
-                && !moving_in.contains(&id)
-            {
-                let unique = id.topic_id.uuid().as_u128() ^ directory_id.as_u128();
-                let unique = unique ^ (u128::from(id.partition.get().unsigned_abs()) << 96);
-                (topic, id.partition, Parked::Stray(Uuid::from_u128(unique)))
-            } else {
-                let (topic, partition, id) = names::parse_stray_dir(name)?;
-                (topic, partition, Parked::Stray(id))
-            };
-        Some(ParkedDir {
+        let new = |topic: &str, partition, reason| ParkedDir {
             name: name.to_owned(),
             reason,
             topic: topic.to_owned(),
             partition,
-        })
+        };
+        if let Some((topic, id)) = names::parse_soft_deleted_dir(name) {
+            return Some(new(topic, id.partition, Parked::SoftDeleted(id)));
+        }
+        if let Some((topic, id)) = names::parse_future_dir(name)
+            && !moving_in.contains(&id)
+        {
+            let unique = id.topic_id.uuid().as_u128() ^ directory_id.as_u128();
+            let unique = unique ^ (u128::from(id.partition.get().unsigned_abs()) << 96);
+            return Some(new(
+                topic,
+                id.partition,
+                Parked::Stray(Uuid::from_u128(unique)),
+            ));
+        }
+        let (topic, partition, id) = names::parse_stray_dir(name)?;
+        Some(new(topic, partition, Parked::Stray(id)))
     }
 
     fn stray_id(&self) -> Option<Uuid> {
@@ -111,11 +117,11 @@ impl ParkedDir {
 /// A log of a deleted topic that is still on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SoftDeletedLog {
-    /// The topic name, truncated if the directory name had no room for it.
+    /// The topic name. It is truncated if the directory name was too short for it.
     topic: String,
     /// The total size of the segments; 0 if unknown.
     pub size_bytes: u64,
-    /// See [`FinalState::keep_ms_max`].
+    /// How long the log may be kept, in milliseconds. See [`FinalState::keep_ms_max`].
     pub keep_ms_max: u64,
 }
 
@@ -129,16 +135,18 @@ impl SoftDeletedLog {
     }
 }
 
-/// What a log directory keeps in memory about its parked directories.
+/// What a log directory keeps in memory about its stray and soft-deleted directories.
 #[derive(Debug, Default)]
 pub(super) struct Parking {
-    /// Never held during disk access, so that any thread can ask.
+    /// The known set-aside directories. This lock is never held during disk access, so any thread
+    /// can take it.
     index: Mutex<Index>,
     /// Held while strays are counted, created or claimed.
     pub(super) changing: Mutex<()>,
-    /// The partitions whose copies are being filled.
+    /// The partitions that are being moved to this log directory from another.
     moving_in: Mutex<BTreeSet<PartitionId>>,
-    /// The directories that are being filled to become strays. They are named like deleted ones.
+    /// The temporary directories that are being filled to become strays. They are named like
+    /// deleted directories, but must not be purged.
     pub(super) unfinished: Mutex<BTreeSet<String>>,
 }
 
@@ -147,7 +155,7 @@ struct Index {
     /// The ids of the strays on disk, as of the last change or count.
     strays: Vec<Uuid>,
     soft_deleted: BTreeMap<PartitionId, SoftDeletedLog>,
-    /// The retained logs that are under a [`Claim`].
+    /// The soft-deleted logs that are under a [`Claim`].
     claimed: BTreeSet<PartitionId>,
 }
 
@@ -169,14 +177,14 @@ impl Index {
     }
 }
 
-/// The sole right to rename some parked directories, until it is dropped.
+/// The exclusive right to rename some set-aside directories, until this value is dropped.
 ///
-/// Strays are claimed all together, because an operator may move them and only a listing finds them.
-/// Retained logs are claimed one by one, because an undelete restores many in parallel.
+/// Strays are claimed all together, because an operator may move them and only a listing finds
+/// them. Soft-deleted logs are claimed one by one, because an undelete restores many in parallel.
 struct Claim<'a> {
     parking: &'a Parking,
     dirs: Vec<ParkedDir>,
-    /// Whether a retained log was left out because another thread has claimed it.
+    /// Whether a soft-deleted log was left out because another thread has claimed it.
     has_skipped_busy: bool,
     _changing: Option<MutexGuard<'a, ()>>,
 }
@@ -192,8 +200,8 @@ impl Drop for Claim<'_> {
 }
 
 impl LogDir {
-    /// Renames these parked directories for [`LogDir::purge_deleted`], which frees their space.
-    /// Skips those that do not exist, and retained logs that another thread is changing.
+    /// Renames these set-aside directories for [`LogDir::purge_deleted`], which frees their space.
+    /// Skips directories that do not exist, and soft-deleted logs that another thread is changing.
     ///
     /// # Errors
     /// The log directory is offline, or cannot be listed or modified. Some of the directories may
@@ -216,7 +224,8 @@ impl LogDir {
         Ok(())
     }
 
-    /// Claims those of `ids` that exist. It accesses the disk, and may wait, only for strays.
+    /// Claims the directories in `ids` that exist. Only claiming a stray accesses the disk and may
+    /// wait.
     fn claim_parked(&self, ids: &[Parked]) -> Result<Claim<'_>, DiskError> {
         let mut dirs = Vec::new();
         let mut changing = None;
@@ -255,10 +264,10 @@ impl LogDir {
         Ok(strays)
     }
 
-    /// Returns the parked directories among the entries of the log directory.
+    /// Returns the set-aside directories among the entries of the log directory.
     fn parked_among(&self, entries: &[Entry]) -> Vec<ParkedDir> {
-        let (moving_in, directory_id) =
-            (self.parking.moving_in.lock().clone(), self.directory_id());
+        let moving_in = self.parking.moving_in.lock().clone();
+        let directory_id = self.directory_id();
         let directories = entries.iter().filter(|entry| entry.is_directory);
         directories
             .filter_map(|entry| ParkedDir::parse(&entry.name, &moving_in, directory_id))
@@ -298,7 +307,8 @@ impl LogDir {
         Ok(())
     }
 
-    /// Completes and syncs a directory's segments: the journal keeps entries only for partitions.
+    /// Replays a directory's journal entries and syncs its segments, because the journal keeps no
+    /// entries for a directory that is set aside.
     fn detach_from_journal(&self, dir: &Path) -> Result<(), DiskError> {
         let links = self.journal.replay(dir)?;
         for base_offset in links.iter().flat_map(Link::sealed) {
@@ -337,7 +347,8 @@ impl LogDir {
         imported
     }
 
-    /// Makes a claimed directory the partition's. Returns false if it already has one.
+    /// Turns a claimed set-aside directory into the partition's directory. Returns false if the
+    /// partition already has a directory.
     fn unpark(&self, parked: &ParkedDir, topic: &str, id: PartitionId) -> Result<bool, LogError> {
         let directory = &parked.name;
         let from = self.path().join(directory);
@@ -359,7 +370,8 @@ impl LogDir {
         self.state
             .replace_file(&from.join(names::PARTITION_METADATA), &owner)?;
         self.state.remove_file(&from.join(READDED))?;
-        // The log may come from elsewhere, with only some of its segments or as another partition.
+        // Remove the active-segment file: the log may have been copied from elsewhere, with only
+        // some of its segments or from another partition index.
         for entry in check_partition_read("list", &from, self.state.files.list(&from))? {
             if names::parse_log_active_file(&entry.name).is_some() {
                 self.state.remove_file(&from.join(entry.name))?;
@@ -409,7 +421,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_tells_why_its_directory_is_parked() {
+    fn a_directory_name_shows_whether_it_is_stray_or_soft_deleted() {
         let id = PartitionId {
             topic_id: TopicId::new(Uuid::from_u128(7)).unwrap(),
             partition: PartitionIndex(3),

@@ -134,7 +134,8 @@ impl LogDir {
                 tracing::info!(name = %entry.name, "deleting half-created empty partition");
                 match self.delete_partition(topic, partition) {
                     Ok(()) => found += 1,
-                    // The directory is empty, so a later startup can delete it.
+                    // Ignore a transient error: the directory is empty, so a later startup can
+                    // delete it.
                     Err(LogDirError::Disk(error)) if error.is_transient() => {
                         tracing::warn!(name = %entry.name, %error, "cannot delete half-created partition");
                     }
@@ -184,7 +185,8 @@ impl LogDir {
         Ok((key, reservation))
     }
 
-    /// `is_synced` says that the files are as after a clean shutdown.
+    /// Opens a log whose directory name is already reserved. `is_synced` means that its files are
+    /// as after a clean shutdown, so that recovery is skipped.
     pub(super) fn open_reserved(
         &self,
         topic: &str,

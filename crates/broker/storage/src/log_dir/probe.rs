@@ -1,4 +1,5 @@
-//! A write and a sync that show how fast a log directory is, even while it is idle (ADR 58).
+//! A test write and fsync that measure how fast a log directory's disk is, even while it is idle
+//! (ADR 58).
 
 use std::{path::Path, sync::Arc};
 
@@ -10,14 +11,16 @@ use crate::{
     files::{Access, File, Files, write_bytes_at},
 };
 
-/// The file has this name only for a moment, so it needs no format and no cleanup.
+/// The name of the probe file. The file is unlinked right after its creation, so it needs no format
+/// and no cleanup.
 const NAME: &str = ".ottla-probe";
 /// A new log needs about this many inodes and descriptors.
 const FILES_OF_A_LOG: usize = 6;
 
 #[derive(Debug)]
 pub(super) struct Probe {
-    /// Without the cache of descriptors, which reopens files by name.
+    /// The file system without the descriptor cache, which reopens files by name and so cannot
+    /// handle an unlinked file.
     files: Arc<dyn Files>,
     file: Mutex<Option<Arc<dyn File>>>,
 }
@@ -33,7 +36,8 @@ impl Probe {
         let path = state.path.join(NAME);
         let file = self.open(state, &path)?;
         state.check_write("write", &path, write_bytes_at(&*file, &[0], 0))?;
-        // Unlike a log's sync, this one loses nothing on a full disk.
+        // A full disk during this fsync need not fail the directory, unlike for a log, because no
+        // data is lost.
         state.check_write("sync", &path, file.sync())
     }
 

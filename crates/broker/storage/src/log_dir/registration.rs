@@ -24,7 +24,8 @@ impl LogDir {
         write(&self.state, epoch)
     }
 
-    /// Makes a directory count as an older copy at its next registration, without opening it.
+    /// Marks a log directory as an outdated copy, by resetting its recorded broker epoch. Does not
+    /// open the directory.
     ///
     /// # Errors
     /// The registration file cannot be read or replaced. The directory is then either marked or
@@ -67,7 +68,7 @@ mod tests {
     use crate::testing::{Faults, MemFiles};
 
     #[test]
-    fn a_power_cut_leaves_the_previous_epoch_or_the_new_one() {
+    fn a_power_loss_leaves_either_the_previous_or_the_new_broker_epoch() {
         let open = |files| LogDir::open(Path::new("/data"), BrokerId(1), Arc::new(files)).unwrap();
         let [old, new] = [7, 12].map(BrokerEpoch::saturating);
         for seed in 0..100 {

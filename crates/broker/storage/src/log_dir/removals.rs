@@ -1,8 +1,9 @@
 //! Decides whether a reassignment or a topic deletion applies to the log on disk (guarantee
 //! `no-unrequested-deletion`).
 //!
-//! A partition can move away and back, or be deleted and undeleted. Controllers restored from a
-//! backup taken in between report that removal again, so the log records the last one it outlived.
+//! A partition can move away and back, or be deleted and undeleted. Controllers that are restored
+//! from a backup taken in between report that removal again, so the log records the last removal
+//! that no longer applies to it.
 
 use std::path::PathBuf;
 
@@ -14,7 +15,7 @@ use crate::names;
 
 /// Marker file in the directory of a partition that was removed from this broker and came back.
 pub(super) const READDED: &str = "ottla-readded";
-/// Follows the leader epoch in the marker of an undeleted log.
+/// The suffix after the leader epoch in the [`READDED`] file of an undeleted log.
 pub(super) const UNDELETED: &str = " undeleted";
 
 /// What happens to the log of a partition that is not assigned to this broker.
@@ -22,8 +23,8 @@ pub(super) const UNDELETED: &str = " undeleted";
 pub enum Disposal {
     /// Delete the log: the metadata shows that its topic was deleted or the replica was moved away.
     Delete,
-    /// Rename and keep the directory, because its deleted topic may be undeleted. Without a final
-    /// state the log could not be opened, and does not count as intact.
+    /// Soft-delete the log: rename and keep the directory, because its topic may be undeleted.
+    /// `None` means that the log could not be opened, so it does not count as intact.
     Retain(Option<FinalState>),
     /// Rename and keep the directory, because nothing shows that a deletion was requested.
     KeepAsStray,
@@ -33,7 +34,8 @@ pub enum Disposal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FinalState {
     pub high_watermark: Offset,
-    /// The time until compaction would have had to erase a record; `u64::MAX` without a deadline.
+    /// How long the soft-deleted log may be kept: the milliseconds until `max.compaction.lag.ms`
+    /// would have required erasing a record. `u64::MAX` without such a deadline.
     pub keep_ms_max: u64,
 }
 
@@ -53,7 +55,8 @@ impl LogDir {
         self.record_return(topic, partition, removal, "")
     }
 
-    /// Returns whether the log came back by an undelete. A read error counts as yes.
+    /// Returns whether the log was restored by an undelete. Also returns true if its marker file
+    /// cannot be read.
     pub fn was_undeleted(&self, topic: &str, partition: PartitionIndex) -> bool {
         let marker = self.read_partition_file(&self.partition_path(topic, partition).join(READDED));
         let is_undelete = |bytes: Vec<u8>| {

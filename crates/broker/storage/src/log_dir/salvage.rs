@@ -1,10 +1,11 @@
-//! Makes strays of quarantined segments whose records may be nowhere else (guarantee
+//! Turns quarantined segments, whose records may exist nowhere else, into strays (guarantee
 //! `crash-recovery`).
 //!
 //! # Invariants
-//! * The segments of such a stray have only intact batches, so an import serves all that it lists.
-//! * The quarantined file leaves its partition last, and is never deleted. After a crash the work
-//!   is repeated, and leaves no second copy.
+//! * The segments of such a stray have only intact batches, so after an import all its offsets can
+//!   be read.
+//! * The quarantined file is moved out of its partition last, and is never deleted. After a crash
+//!   the work is repeated without creating duplicates.
 
 use std::path::Path;
 
@@ -25,12 +26,13 @@ use search::Run;
 
 impl LogDir {
     /// Turns a `.lost` file in the directory of `log` into strays of this kind. An intact file
-    /// becomes the segment of one. Of a corrupt file, each run of intact batches is copied to a
-    /// stray, and the file itself goes to one more, which has no records. Blocks.
+    /// becomes the segment of a single stray. For a corrupt file, each run of intact batches is
+    /// copied to its own stray, and the file itself moves to a further stray without readable
+    /// records. Blocks on the disk.
     ///
     /// # Errors
-    /// The disk has failed, or a copy would leave less than `free_bytes_min`. The file has then
-    /// moved to its stray all the same, or is still in the partition.
+    /// Fails if the disk has failed, or a copy would leave less than `free_bytes_min` free. The
+    /// file has then either moved to its stray anyway, or is still in the partition.
     pub fn set_aside_lost(
         &self,
         log: &LogTail,
@@ -43,7 +45,8 @@ impl LogDir {
         };
         let partition = self.partition_path(&log.topic, log.id.partition);
         let path = partition.join(file_name);
-        // The partition may have been deleted or moved since, which is no fault of the disk.
+        // A failed open must not fail the disk, because the partition may have been deleted or
+        // moved meanwhile.
         let file = self.state.files.open(&path, Access::Read);
         let file = check_partition_read("open", &path, file)?;
         let size = check_partition_read("stat", &path, file.size())?;
@@ -78,8 +81,9 @@ impl LogDir {
         copied
     }
 
-    /// Returns the kind under which an interrupted attempt has copied `tail`. The kind is part of
-    /// the name, and a broker that has restarted may choose another.
+    /// Returns the kind of the stray to which an interrupted attempt has already copied `tail`, if
+    /// any. The kind is part of the stray's name, and a restarted broker may choose a different
+    /// kind.
     fn kind_of_copy(&self, tail: &LogTail) -> Result<Option<StrayKind>, DiskError> {
         for kind in [StrayKind::Truncated, StrayKind::PossibleLoss] {
             let stray = self.path().join(self.stray_name(tail, kind));
@@ -136,7 +140,7 @@ impl Run {
         names::segment_file(self.offsets.start, names::LOG)
     }
 
-    /// Returns what a stray of this run must record about it.
+    /// Returns the metadata for a stray that holds this run of batches.
     fn describe(&self, log: &LogTail) -> LogTail {
         let mut tail = log.clone();
         tail.offsets = self.offsets.clone();

@@ -2,9 +2,9 @@
 //! `safe-truncation`).
 //!
 //! # Invariants
-//! * A copy with its final name is complete and durable.
-//! * Its name depends only on the records, the kind and the log directory, so a copy of the same
-//!   kind that is repeated after a crash leaves one stray.
+//! * A copy that has its final name is complete and durable.
+//! * A copy's name depends only on the records, the kind and the log directory, so repeating the
+//!   copy after a crash leaves a single stray.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
@@ -102,7 +102,8 @@ impl LogDir {
             if space.usable_bytes < needed_bytes {
                 return Err(DiskError::NoSpace.into());
             }
-            // The next start removes what a crash leaves under this name.
+            // Write the copy under the name of a deleted directory, so that the next startup
+            // removes it after a crash.
             let temporary = names::deleted_dir(
                 &tail.topic,
                 tail.id.partition,

@@ -1,5 +1,5 @@
-//! Logs that have never had a record. Their directory holds only `partition.metadata`, and they are
-//! opened with their first append (ADR 43).
+//! Unwritten logs: logs that have never had a record. Their directory holds only
+//! `partition.metadata`, and they are opened at their first append (ADR 43).
 //!
 //! # Invariants
 //! * A log counts as unwritten only if opening it would yield an empty, undamaged log at offset 0. A
@@ -27,8 +27,8 @@ use crate::reader::{LogReader, Shared, Snapshot};
 use crate::segment::{Segment, SegmentEnd};
 use crate::{meta, names};
 
-/// Fewer directories are synced one by one, because a sync of the file system also waits for
-/// unrelated data.
+/// From this many new partition directories on, one sync of the whole file system replaces their
+/// individual syncs. For fewer it is slower, because it also waits for unrelated data.
 const CREATED_TOGETHER_MIN: usize = 128;
 
 /// The name of `partition.metadata` until its content is durable.
@@ -51,8 +51,8 @@ impl LogDir {
         is_unwritten
     }
 
-    /// Creates many unwritten logs with one sync of the file system, and returns their ids.
-    /// Pass the others to [`LogDir::create_log`], which also reports any error.
+    /// Creates many unwritten logs with one sync of the file system, and returns the ids of those
+    /// it created. Pass the remaining logs to [`LogDir::create_log`], which also reports any error.
     pub fn create_logs_together(&self, logs: &[(&str, PartitionId)]) -> BTreeSet<PartitionId> {
         let is_worthwhile = logs.len() >= CREATED_TOGETHER_MIN;
         let sync = is_worthwhile.then(|| self.state.files.file_system_sync(self.path()));
@@ -76,7 +76,8 @@ impl LogDir {
             }
             reserved.push(key);
         }
-        // An error may be another file's, so it does not take the directory offline.
+        // An error from syncing the whole file system may concern an unrelated file, so it does not
+        // take the directory offline.
         let is_synced = !created.is_empty() && sync().is_ok();
         created.retain(|(_, dir)| {
             let from = dir.join(NEW_METADATA);
@@ -92,7 +93,8 @@ impl LogDir {
         let state = &self.state;
         let path = dir.join(NEW_METADATA);
         state.check_read("create", dir, state.files.create_dir(dir))?;
-        // That call creates missing parents too.
+        // `create_dir` also creates missing parents, so check that it has not just recreated a log
+        // directory that was unmounted or removed.
         self.ensure_in_place()?;
         let file = state.check_read("create", &path, state.files.open(&path, Access::Replace))?;
         let bytes = meta::encode_partition_metadata(id.topic_id);
@@ -132,7 +134,7 @@ impl LogDir {
     }
 
     /// Returns whether the partition's directory holds nothing but its topic id, and no checkpoint
-    /// shows that it had records. A read error counts as no.
+    /// shows that it had records. Returns false if the directory cannot be read.
     pub fn is_unwritten(&self, topic: &str, partition: PartitionIndex) -> bool {
         self.is_bare(topic, partition)
             && !self
@@ -146,7 +148,8 @@ impl LogDir {
             .state
             .files
             .list(&self.partition_path(topic, partition));
-        // A reassignment away and back leaves a marker. An undeleted log must have a segment.
+        // Ignore the marker file that a reassignment away and back leaves. Do not ignore the marker
+        // of an undelete, because an undeleted log must have a segment.
         let is_marker = |name: &str| name == READDED && !self.was_undeleted(topic, partition);
         let names = listed.iter().flatten().map(|entry| entry.name.as_str());
         names
@@ -154,9 +157,9 @@ impl LogDir {
             .eq([names::PARTITION_METADATA])
     }
 
-    /// Refuses a bare directory while another one holds this partition's log. The two were swapped,
-    /// and opening this one would write a log into what belongs to the other partition (guarantee
-    /// `corruption-detected`).
+    /// Refuses to open a partition directory without segments while another partition's directory
+    /// holds this partition's log. The two directories were swapped, and opening this directory
+    /// would write into the other partition's place (guarantee `corruption-detected`).
     pub(super) fn ensure_not_swapped(&self, key: &Key) -> Result<(), DiskError> {
         if !self.is_bare(&key.0, key.1) {
             return Ok(());

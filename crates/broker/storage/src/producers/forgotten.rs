@@ -2,8 +2,9 @@
 //! `idempotent-writes`, ADR 53).
 //!
 //! # Invariant
-//! Until it expires, the set only grows: merging ranges adds ids and never removes one. An id that is
-//! listed in error costs its producer a refused batch, and an omitted one would store a retry twice.
+//! Until its ranges expire, the set only grows: merging ranges adds ids and never removes any. An
+//! id that is listed by mistake costs its producer a refused batch, whereas a missing id would let
+//! a retry be stored twice.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +18,12 @@ pub(crate) struct IdRange {
     /// sequence 0 counts as new in every epoch.
     pub(crate) epoch: Option<i16>,
     pub(crate) first: i64,
-    /// Inclusive.
+    /// The last id of the range, inclusive.
     pub(crate) last: i64,
 }
 
 impl IdRange {
-    /// Stands for producers of which not even the ids are known.
+    /// The range of all ids, used when producers were lost whose ids are unknown.
     pub(crate) const UNKNOWN: IdRange = IdRange {
         epoch: None,
         first: 0,
@@ -33,8 +34,9 @@ impl IdRange {
         (self.first..=self.last).contains(&id)
     }
 
-    /// Ranks a merge with the next range by how many ids it adds. Returns `None` if they must stay
-    /// apart, because [`IdRange::UNKNOWN`] with an epoch would refuse every new producer.
+    /// Returns the cost of merging this range with the next: the number of ids that the merge adds.
+    /// `None` if the ranges must stay apart, because giving [`IdRange::UNKNOWN`] an epoch would
+    /// refuse every new producer.
     fn merge_cost(self, next: IdRange) -> Option<i64> {
         if self.epoch == next.epoch {
             Some((next.first - self.last - 1).max(0))
@@ -47,7 +49,8 @@ impl IdRange {
 /// A superset of the forgotten producers, in bounded memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Forgotten {
-    /// The time of the first expiration check since the newest part of each range was added or loaded.
+    /// Each range, with the time of the first expiration check after its newest ids were added or
+    /// loaded. The range expires relative to that time.
     ranges: BTreeMap<IdRange, Option<MonotonicMs>>,
 }
 
@@ -60,7 +63,7 @@ impl Forgotten {
         self.ranges.keys().copied()
     }
 
-    /// Adds ranges of ids that are not negative.
+    /// Adds ranges of producer ids, which must not be negative.
     pub(crate) fn extend(&mut self, ranges: impl IntoIterator<Item = IdRange>) {
         self.ranges
             .extend(ranges.into_iter().map(|range| (range, None)));
@@ -74,7 +77,8 @@ impl Forgotten {
         self.ranges().any(|range| range.contains(id))
     }
 
-    /// Returns whether a batch of a producer without state may be a retry, or follow a lost batch.
+    /// Returns whether a batch from a producer that has no state may be a retry, or may follow a
+    /// batch that the log has forgotten.
     pub(crate) fn casts_doubt_on(&self, header: &BatchHeader) -> bool {
         match header.base_sequence {
             // The group coordinator writes transactional offsets without sequence numbers.
@@ -94,7 +98,8 @@ impl Forgotten {
     /// Merges the closest ranges until at most `count_max` remain, which must be at least 2.
     pub(crate) fn merge_to(&mut self, count_max: usize) {
         let ranges = Vec::from_iter(std::mem::take(&mut self.ranges));
-        // Among equal merges the shortest goes first, so that old ranges stop growing and expire.
+        // Among merges of equal cost, prefer the one with the shortest result, so that old ranges
+        // stop growing and can expire.
         let cost_after = |at: usize| {
             let range = ranges[at].0;
             let next = ranges.get(at + 1)?.0;

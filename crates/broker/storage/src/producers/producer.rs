@@ -36,7 +36,8 @@ impl WrittenBatch {
     }
 }
 
-/// Kept small, because a client that uses each producer id once leaves thousands per partition.
+/// The state of one producer in one partition. It is kept small, because a client that uses each
+/// producer id once leaves thousands per partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Producer {
     pub(crate) epoch: i16,
@@ -50,7 +51,8 @@ pub(crate) struct Producer {
     pub(crate) last_timestamp: i64,
     /// Time of the first expiration check since the producer last wrote or was loaded.
     pub(super) idle_since: MonotonicMs,
-    /// The cluster's time at an expiration check since the producer last wrote, or zero.
+    /// The cluster's wall-clock time at the first expiration check after the producer's last write,
+    /// or zero. Unlike `idle_since`, it survives a restart.
     pub(crate) idle_at: i64,
     /// Whether `idle_at` was set after the last snapshot that expiration asked for.
     pub(super) is_unsaved: bool,
@@ -196,7 +198,7 @@ pub enum SequenceVerdict {
     },
     /// The batch is non-transactional, but the producer has an open transaction in this partition.
     TransactionOpen,
-    /// The batch may be a retry, but the log has dropped the state that would tell (guarantee
-    /// `idempotent-writes`).
+    /// The batch may be a retry, but the log has dropped the producer state that could confirm it
+    /// (guarantee `idempotent-writes`).
     Forgotten,
 }

@@ -23,7 +23,8 @@ pub(crate) struct Completed {
 pub(crate) struct UnstableTransactions {
     /// Maps the first offset of each open transaction to its producer id.
     pub(super) open: BTreeMap<i64, i64>,
-    /// Sorted by both offsets. A transaction that lies within a longer one is omitted.
+    /// The completed transactions, sorted by both first and marker offset. A transaction that lies
+    /// within a longer transaction is omitted.
     pub(crate) completed: VecDeque<Completed>,
 }
 
@@ -40,7 +41,8 @@ impl UnstableTransactions {
             .truncate(completed.partition_point(|other| other.first_offset < ended.first_offset));
         completed.push_back(ended);
         if completed.len() > COMPLETED_MAX {
-            // Merging the two oldest can only lower the last stable offset.
+            // Bound the list by merging its two oldest transactions. That is safe, because it can
+            // only hold the last stable offset back.
             completed[1].first_offset = completed[0].first_offset;
             completed.pop_front();
         }

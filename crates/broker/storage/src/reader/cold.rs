@@ -14,7 +14,8 @@ use crate::segment::Segment;
 
 /// The bytes that are requested from the disk together: enough to be worth a seek.
 const STEP_BYTES: usize = 1 << 20;
-/// Linux cuts `POSIX_FADV_WILLNEED` to a limit of the device, which is usually no less than this.
+/// The size of one `POSIX_FADV_WILLNEED` request. Linux limits each request to a device-specific
+/// size, which is usually at least this large.
 const ADVICE_BYTES: usize = 128 << 10;
 
 impl LogReader {
@@ -38,9 +39,10 @@ impl LogReader {
         }
     }
 
-    /// Loads the batches of a located slice into the page cache in steps, and verifies them like
-    /// [`LogReader::checked`]. Returns the part that was loaded when `goes_on`, which gets the size of
-    /// each step, returned false. About `read_ahead_bytes` may stay in the cache for the next read.
+    /// Loads the batches in `offsets` into the page cache in steps, and verifies them like
+    /// [`LogReader::checked`]. After each step, `goes_on` gets the step's size and returns whether
+    /// to continue. Returns the part that was loaded. About `read_ahead_bytes` may stay in the
+    /// cache for the next read.
     ///
     /// # Errors
     /// The same as [`LogReader::read`].
@@ -52,7 +54,7 @@ impl LogReader {
     ) -> Result<LogSlice, ReadError> {
         let mut loaded = self.load_step(offsets.start, offsets.end, read_ahead_bytes)?;
         let mut step_bytes = loaded.len;
-        // The next read reports the error of a later step.
+        // If a later step fails, return what is loaded so far. The next read reports the error.
         while goes_on(step_bytes)
             && loaded.next_offset < offsets.end
             && let Ok(step) = self.load_step(loaded.next_offset, offsets.end, read_ahead_bytes)
@@ -74,11 +76,13 @@ impl LogReader {
         let step = self.locate(offset, upper, STEP_BYTES, true)?;
         let end = step.position + step.len.max(read_ahead_bytes) as u64;
         if read_ahead_bytes > STEP_BYTES {
-            // On Linux this doubles the read-ahead, which keeps the disk busy between two fetches.
+            // On Linux, `Sequential` doubles the read-ahead, which keeps the disk busy between two
+            // fetches.
             step.file.advise(step.position..end, Advice::Sequential);
         } else {
-            // This replaces the kernel's read-ahead. With many partitions and little memory, its pages
-            // would be evicted before their turn.
+            // Request only the needed pages instead of using the kernel's read-ahead. With many
+            // partitions and little memory, read-ahead pages would be evicted before they are
+            // fetched.
             for start in (step.position..end).step_by(ADVICE_BYTES) {
                 step.file.advise(start..end, Advice::WillNeed);
             }
@@ -88,7 +92,8 @@ impl LogReader {
 }
 
 impl LogSlice {
-    /// False if a truncation or a compaction came between the two.
+    /// Returns whether this slice directly follows `earlier` in the same file. False if a
+    /// truncation or a compaction happened between the two reads.
     fn continues(&self, earlier: &LogSlice) -> bool {
         !self.is_empty()
             && Arc::ptr_eq(&self.file, &earlier.file)

@@ -116,7 +116,8 @@ impl LogReader {
         position: u64,
         error: &dyn fmt::Display,
     ) {
-        // A truncation changes the files under a read.
+        // Ignore apparent damage if the log was truncated during the read, because a truncation
+        // changes the files.
         let live = self.shared.origin.as_ref().unwrap_or(self);
         if live.generation() != snapshot.generation
             || self

@@ -25,7 +25,8 @@ impl Shared {
         let before = **self.cleaner.load();
         let mut after = before;
         change(&mut after);
-        // `purged` must not pass `clean`, or a follower's refill would restart after every batch.
+        // If the marks file was lost, assume that tombstones were purged, but only up to the clean
+        // offset. Otherwise a re-replicating follower would restart after every batch.
         let assumed = self.marks_lost_below.min(after.marks.clean);
         after.marks.purged = after.marks.purged.max(assumed);
         if after != before {

@@ -9,12 +9,14 @@ use super::{LogReader, Shared};
 use crate::aborted::AbortedIndex;
 
 impl LogReader {
-    /// Returns a reader with the present segments, log start and cleaner marks, whatever retention and
-    /// compaction do next. It lists no aborted transactions, and keeps deleted files on the disk while
-    /// the file cache has them open. What it reads is void once [`LogReader::generation`] differs here.
+    /// Returns a reader that keeps the current segments, log start offset and compaction marks,
+    /// whatever retention and compaction do next. It lists no aborted transactions, and keeps
+    /// deleted files on the disk while the file cache has them open. Its data is invalid once the
+    /// live log's [`LogReader::generation`] has changed.
     pub fn pin(&self) -> LogReader {
         let live = &*self.shared;
-        // The marks are read later, so that they cover every gap in these segments.
+        // Load the segments before the compaction marks, so that the marks cover every gap in these
+        // segments.
         let snapshot = live.snapshot.load_full();
         let start = self
             .log_start_offset()

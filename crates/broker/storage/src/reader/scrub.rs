@@ -56,7 +56,8 @@ impl LogReader {
     }
 
     /// Verifies the CRCs of `slice` and returns its valid prefix. Use it before sending data that
-    /// was not in the page cache. What the kernel reads ahead meanwhile is not [`LogSlice::is_newest`].
+    /// was not in the page cache. The rest of the active segment then no longer counts as
+    /// [`LogSlice::is_newest`], because the kernel may have read it ahead from the disk.
     ///
     /// # Errors
     /// The same as [`LogReader::read`].
@@ -81,7 +82,8 @@ impl LogReader {
                 check.push(buffer.get(..read).unwrap_or_default(), &mut found);
                 at += read;
             }
-            // Inside a segment, `locate` has already compared the last batch with the next one.
+            // Check the last batch's offsets only at the end of a segment. Inside a segment,
+            // `locate` has already compared that batch with its successor.
             if let Some(end) = segment.map(|segment| segment.end())
                 && slice.position + slice.len as u64 >= end.position
             {
@@ -157,7 +159,8 @@ impl LogScrub {
         !Arc::ptr_eq(&self.reader.shared.snapshot.load(), &self.snapshot)
     }
 
-    /// Lets go of the segments that were deleted, which may block while their space is freed.
+    /// Switches the scrub to the log's current segments, and releases the deleted segments. This
+    /// may block while their disk space is freed.
     pub fn refresh(&mut self) {
         let before = &self.snapshot;
         let current = self.reader.shared.snapshot.load_full();

@@ -191,7 +191,8 @@ impl Inner {
         for mut change in std::mem::take(&mut self.pending) {
             if change.within(dir) {
                 waiting.retain_mut(|earlier| earlier.follow(&change));
-                // On the disk, `dir` has its old name until its rename is synced.
+                // Apply the change under the directory's old name, which it keeps on the disk until
+                // its own rename is synced.
                 for earlier in waiting.iter().rev() {
                     if let NameChange::Rename(old, new) = earlier {
                         change.follow(&NameChange::Rename(new.clone(), old.clone()));
@@ -205,10 +206,12 @@ impl Inner {
         self.pending = waiting;
     }
 
-    /// Returns the durable names with a random subset of the unsynced changes. A change is lost along
-    /// with an earlier one to the same name, or to a directory above it.
+    /// Returns the names that survive a power loss: the durable names plus a random subset of the
+    /// unsynced changes. If a change is lost, so are the later changes to the same name or below
+    /// it.
     pub(super) fn names_after_power_cut(&self, seeded: &mut Seeded) -> Names {
-        // Some faults need one lost change among many that are kept, and others the reverse.
+        // Vary the loss rate: some bugs need one lost change among many that are kept, and other
+        // bugs need the reverse.
         let lost_of_eight = [1, 4, 4, 7][seeded.below(4)];
         let mut names = self.durable.clone();
         let mut lost_paths = BTreeSet::new();
@@ -283,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_power_cut_keeps_any_subset_of_the_changes_to_different_names() {
+    fn a_power_loss_keeps_any_subset_of_the_changes_to_different_names() {
         let mut disk = Inner::default();
         disk.change(NameChange::Create("/a".into(), Node::Directory));
         disk.change(NameChange::Create("/b".into(), Node::Directory));
@@ -300,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_synced_entry_stays_in_its_directory_if_the_rename_of_that_is_lost() {
+    fn a_synced_entry_stays_in_its_directory_if_the_rename_of_the_directory_is_lost() {
         let mut disk = Inner::default();
         disk.change(NameChange::Create("/old".into(), Node::Directory));
         disk.sync_entries(Path::new("/"));

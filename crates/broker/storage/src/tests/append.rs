@@ -346,7 +346,7 @@ fn newer_producer_epoch_fences_older_ones() {
 }
 
 #[test]
-fn sequences_wrap_after_the_largest() {
+fn sequence_numbers_wrap_to_zero_after_the_maximum() {
     let mut rig = TestLog::new(config());
     write(&mut rig, 9, 0, i32::MAX - 2, 2);
     // This batch has the sequence numbers MAX, 0 and 1.
@@ -437,7 +437,8 @@ fn idle_times_and_evictions_of_producers_survive_restarts() {
         write(&mut rig, id, 0, 0, 1);
     }
     assert_eq!(rig.log.evict_producers(10), 91);
-    // Each process runs for an hour. A producer outlives the first check even after an outage.
+    // Each process runs for an hour. A producer survives the first expiration check after a
+    // restart, even after a long outage.
     for (started, kept) in [(0, 9), (12, 9), (48, 0)] {
         rig = restart(rig);
         rig.log.expire_producers(MonotonicMs(0), at(started));

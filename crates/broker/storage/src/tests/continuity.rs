@@ -66,7 +66,8 @@ fn read(rig: &TestLog, from: i64) -> Result<i64, ReadError> {
     read.map(|(_, next)| next.get())
 }
 
-/// Checks that exactly the offsets `from..to` are reported as missing, and that a refill heals them.
+/// Checks that exactly the offsets `from..to` are reported as missing, and that re-replicating the
+/// log restores them.
 fn assert_missing(stopped: &Stopped, from: i64, to: i64) {
     // The loss is found again at every start.
     let mut rig = stopped.open().restart().kill();
@@ -103,7 +104,7 @@ fn a_removed_or_emptied_segment_is_damage_and_the_rest_stays_readable() {
 }
 
 #[test]
-fn a_segment_cut_at_a_batch_boundary_is_damage() {
+fn a_segment_truncated_at_a_batch_boundary_is_reported_as_damage() {
     let stopped = Stopped::new(true);
     let cut = |bytes: &mut Vec<u8>| bytes.truncate(stopped.batches[0].len());
     stopped.files.corrupt(&stopped.segment(0), cut);
@@ -111,7 +112,7 @@ fn a_segment_cut_at_a_batch_boundary_is_damage() {
 }
 
 #[test]
-fn a_segment_cut_inside_a_batch_is_damage_before_it_is_read() {
+fn a_segment_truncated_inside_a_batch_is_reported_as_damage_before_it_is_read() {
     let stopped = Stopped::new(true);
     let cut = |bytes: &mut Vec<u8>| bytes.truncate(stopped.batches[0].len() + 30);
     stopped.files.corrupt(&stopped.segment(0), cut);
@@ -157,7 +158,7 @@ fn missing_last_segments_are_damage_until_the_controller_knows() {
 }
 
 #[test]
-fn a_wrong_checkpoint_deletes_nothing() {
+fn a_wrong_checkpoint_file_deletes_no_records() {
     for wrong in [30, 1_000] {
         let stopped = Stopped::new(true);
         let text = format!("0\n1\n{TOPIC} 0 {wrong}\n").into_bytes();
@@ -227,7 +228,7 @@ fn the_scrub_finds_a_segment_that_was_removed_from_an_open_log() {
 }
 
 #[test]
-fn a_crash_while_the_log_start_moves_is_no_damage() {
+fn a_crash_while_the_log_start_offset_advances_is_not_reported_as_damage() {
     let changes: [fn(&mut TestLog) -> bool; 3] = [
         |rig| rig.log.set_log_start_offset(offset(61)).is_ok(),
         |rig| rig.log.truncate_fully_and_start_at(offset(200)).is_ok(),
@@ -285,7 +286,7 @@ fn damaged_checkpoints_lose_no_records() {
 }
 
 #[test]
-fn a_corrupt_list_of_page_logs_does_not_turn_a_lost_tail_into_damage() {
+fn a_corrupt_list_of_logs_without_fsync_does_not_turn_lost_unsynced_records_into_damage() {
     let mut rig = TestLog::new(LogConfig {
         flush_messages: u64::MAX,
         ..config()

@@ -94,7 +94,7 @@ fn log_ending_below_the_high_watermark_is_damaged() {
 }
 
 #[test]
-fn lost_tail_is_not_damage_in_page_mode() {
+fn losing_unsynced_records_is_not_damage_for_a_topic_without_fsync() {
     for seed in 0..50 {
         let page = LogConfig {
             flush_messages: u64::MAX,
@@ -123,13 +123,14 @@ fn power_cut_before_metadata(rig: TestLog, seed: u64) -> TestLog {
 }
 
 #[test]
-fn flush_mode_is_known_before_topic_configs() {
+fn recovery_knows_the_flush_mode_before_topic_configs_are_loaded() {
     let page = LogConfig {
         flush_messages: u64::MAX,
         ..config()
     };
     for seed in 0..50 {
-        // Cover a log created in flush mode `page` and one switched to it later.
+        // Cover both a log that was created without fsync, and a log whose fsync was turned off
+        // later.
         for begin in [page.clone(), config()] {
             let mut rig = TestLog::new(begin);
             rig.checkpoint();
@@ -146,7 +147,7 @@ fn flush_mode_is_known_before_topic_configs() {
 }
 
 #[test]
-fn high_watermark_is_durable_after_switching_back_to_ack_mode() {
+fn high_watermark_is_durable_after_fsync_is_turned_on_again() {
     let page = LogConfig {
         flush_messages: u64::MAX,
         segment_bytes: 100_000,
@@ -168,7 +169,7 @@ fn high_watermark_is_durable_after_switching_back_to_ack_mode() {
 }
 
 #[test]
-fn losing_flushed_data_is_damage_in_page_mode() {
+fn losing_flushed_records_is_damage_even_for_a_topic_without_fsync() {
     let mut rig = TestLog::new(LogConfig {
         flush_messages: u64::MAX,
         segment_bytes: 100_000,
@@ -494,7 +495,7 @@ fn second_quarantine_keeps_the_files_of_the_first() {
         scrub(&rig);
         kept.push(rig.files.content(&segment));
         rig.log.quarantine_damage().unwrap();
-        // Partly refill the log, so that the next round corrupts it again during the repair.
+        // Partly re-replicate the log, so that the next round corrupts it again during the repair.
         rig.log.append_as_follower(&all[..1], NOW).unwrap();
         rig.flush();
     }

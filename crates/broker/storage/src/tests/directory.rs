@@ -119,7 +119,7 @@ fn unclosed_log_prevents_the_clean_shutdown_marker() {
 }
 
 #[test]
-fn deleting_a_half_created_log_spares_its_successor() {
+fn deleting_a_half_created_log_spares_a_new_log_of_the_same_name() {
     let other = |n| PartitionId {
         topic_id: TopicId::new(Uuid::from_u128(n)).unwrap(),
         ..id()

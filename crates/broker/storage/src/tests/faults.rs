@@ -48,7 +48,7 @@ fn append_on_a_full_disk_is_atomic_and_retriable() {
 }
 
 #[test]
-fn bytes_that_a_full_disk_cannot_remove_take_the_directory_offline() {
+fn a_full_disk_that_cannot_remove_discarded_bytes_takes_the_directory_offline() {
     let removals: [fn(&mut TestLog) -> bool; 2] = [
         |rig| rig.log.truncate_to(offset(2)).is_ok(),
         |rig| {

@@ -54,7 +54,7 @@ fn a_handle_follows_renames_of_its_file_and_directory() {
 }
 
 #[test]
-fn a_handle_never_opens_the_successor_of_its_file() {
+fn a_handle_never_opens_a_new_file_that_took_the_name_of_its_own() {
     let removals: [fn(&dyn Files); 3] = [
         |files| files.remove_file(Path::new("/d/a")).unwrap(),
         |files| files.remove_dir_all(Path::new("/d")).unwrap(),
@@ -74,7 +74,7 @@ fn a_handle_never_opens_the_successor_of_its_file() {
 }
 
 #[test]
-fn an_index_that_was_never_read_keeps_its_file() {
+fn an_index_that_was_never_read_still_refers_to_its_original_file() {
     let files = Arc::new(cache().1);
     let path = segment_path(Path::new("/d"), 0, names::OFFSET_INDEX);
     let [old, new] = [700, 300].map(|position| OffsetEntry {
@@ -122,7 +122,7 @@ fn a_sync_error_during_eviction_fails_the_next_sync() {
 }
 
 #[test]
-fn a_read_that_must_not_wait_does_not_reopen() {
+fn a_non_blocking_read_does_not_reopen_an_evicted_file() {
     let (_, files) = cache();
     let evicted = create(&files, "/d/a", &[1]);
     create(&files, "/d/b", &[2]);

@@ -135,7 +135,7 @@ fn flush_without_new_data_does_not_sync() {
 
 /// Covers a segment that is sealed while a flush of all its batches is in progress.
 #[test]
-fn indexes_of_a_segment_that_is_sealed_during_a_flush_survive_a_power_cut() {
+fn indexes_of_a_segment_that_is_sealed_during_a_flush_survive_a_power_loss() {
     for (seed, flushed) in (0..300).flat_map(|seed| [(seed, false), (seed, true)]) {
         let mut rig = TestLog::new(config());
         for n in 0.. {

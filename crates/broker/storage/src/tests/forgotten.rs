@@ -59,7 +59,7 @@ fn short_lived_producers_do_not_displace_an_idle_one() {
 }
 
 #[test]
-fn a_replica_that_has_met_an_evicted_producer_again_refuses_its_older_batches() {
+fn a_replica_that_tracks_an_evicted_producer_again_refuses_its_older_batches() {
     let mut rig = TestLog::new(config());
     send(&mut rig, 1, 0, 0);
     rig.log.evict_producers(0);
@@ -68,7 +68,7 @@ fn a_replica_that_has_met_an_evicted_producer_again_refuses_its_older_batches() 
 }
 
 #[test]
-fn a_deletion_on_a_full_disk_leaves_the_producer_ids() {
+fn deleting_segments_on_a_full_disk_preserves_their_producer_ids() {
     let mut rig = TestLog::new(config());
     // The snapshot on disk is outdated: it expects sequence 1 of producer 1.
     send(&mut rig, 1, 0, 0);
@@ -101,7 +101,7 @@ fn a_deletion_on_a_full_disk_leaves_the_producer_ids() {
 }
 
 #[test]
-fn an_emptied_follower_needs_the_producers_until_it_has_stored_them() {
+fn an_emptied_follower_asks_for_the_leaders_producer_state_until_it_has_stored_it() {
     let mut leader = TestLog::new(config());
     let mut follower = TestLog::new(config());
     send(&mut leader, 1, 0, 0);
@@ -143,7 +143,7 @@ fn compaction_keeps_the_headers_of_evicted_producers_until_they_expire() {
 
 proptest! {
     #[test]
-    fn no_stored_batch_counts_as_new(
+    fn a_retry_of_a_stored_batch_is_never_accepted_as_new(
         producers in prop::collection::hash_map(
             prop_oneof![0..300i64, 0..=i64::MAX], prop_oneof![0..2i16, 0..=i16::MAX], 1..100),
     ) {

@@ -65,7 +65,7 @@ fn only_the_first_small_append_asks_for_the_journal_files() {
 }
 
 #[test]
-fn one_sync_covers_many_logs() {
+fn one_journal_sync_covers_many_logs() {
     let rig = journaled(LogConfig::default());
     let open = |dir: &LogDir, index| {
         let partition = PartitionIndex::new(index).unwrap();
@@ -96,7 +96,7 @@ fn one_sync_covers_many_logs() {
     assert!((0..20).all(|n| open(&rig.dir, n).log_end_offset() == offset(2)));
 }
 
-/// Returns a log of three segments, of which no roll has been flushed.
+/// Returns a log of three segments whose two rolls have not been flushed.
 fn rolled_twice() -> TestLog {
     let mut rig = journaled(config());
     while rig.log.segment_count() < 3 {
@@ -111,7 +111,7 @@ fn rolled_twice() -> TestLog {
 }
 
 #[test]
-fn a_roll_costs_an_append_no_sync_and_survives_a_power_loss_at_each_later_step() {
+fn journaled_rolls_survive_a_power_loss_at_each_step_of_their_flush() {
     for calls in 0..40 {
         let mut rig = rolled_twice();
         rig.checkpoint();
@@ -185,7 +185,7 @@ fn fail_an_append(rig: &mut TestLog) {
 }
 
 #[test]
-fn no_commit_follows_a_partial_write_before_the_segment_is_synced() {
+fn after_a_partial_write_the_journal_is_not_used_until_the_segment_is_synced() {
     let mut rig = journaled(config());
     fail_an_append(&mut rig);
     rig.append("later", 1);
@@ -193,7 +193,7 @@ fn no_commit_follows_a_partial_write_before_the_segment_is_synced() {
 }
 
 #[test]
-fn a_flush_unlinks_its_sealed_segments_although_an_append_fails_meanwhile() {
+fn a_flush_releases_its_sealed_segments_from_the_journal_even_if_an_append_fails_meanwhile() {
     let mut rig = rolled_twice();
     let job = rig.log.begin_flush().unwrap();
     fail_an_append(&mut rig);
@@ -204,7 +204,7 @@ fn a_flush_unlinks_its_sealed_segments_although_an_append_fails_meanwhile() {
 }
 
 #[test]
-fn a_commit_counts_only_after_the_earlier_ones() {
+fn a_journal_sync_advances_the_flushed_offset_only_after_all_earlier_syncs() {
     let mut rig = journaled(LogConfig::default());
     let [first, second] = [(); 2].map(|()| {
         rig.append("overlaps", 1);
@@ -219,7 +219,7 @@ fn a_commit_counts_only_after_the_earlier_ones() {
 }
 
 #[test]
-fn files_are_reused_within_the_size_limit() {
+fn journal_files_are_reused_within_the_size_limit() {
     let mut rig = journaled(LogConfig::default());
     for _ in 0..10 {
         append_flushed(&mut rig, "more", 3);
@@ -234,7 +234,7 @@ fn files_are_reused_within_the_size_limit() {
 }
 
 #[test]
-fn large_appends_and_a_full_journal_sync_the_segment() {
+fn a_segment_is_synced_directly_if_an_append_is_large_or_the_journal_is_full() {
     let mut rig = journaled(LogConfig::default());
     rig.append("large", 100);
     assert!(!rig.log.can_journal());
@@ -314,7 +314,8 @@ fn a_power_loss_during_replay_loses_nothing() {
 fn a_missing_journal_is_reported_as_damage() {
     let count = paths_with(&journaled(LogConfig::default()).files, "ottla-journal").len();
     for lost in [0..1, 0..count, 1..count, count - 2..count] {
-        // After a kill too, because the partition may have been elsewhere since a power loss.
+        // A missing journal is damage even after a mere process kill, because the partition
+        // directory may have been moved here since a power loss.
         for crash in [TestLog::kill, |rig: TestLog| rig.power_cut(0)] {
             let rig = journaled(LogConfig::default());
             for path in &paths_with(&rig.files, "ottla-journal")[lost.clone()] {
@@ -385,7 +386,7 @@ fn a_failed_background_sync_is_repaired_by_replay() {
 }
 
 #[test]
-fn copies_are_erased_in_time_whether_or_not_the_file_is_reused() {
+fn journal_entries_are_erased_in_time_whether_or_not_their_file_is_reused() {
     for later_flushes in 0..5 {
         let mut rig = journaled(LogConfig::default());
         rig.maintain_journal(JOURNAL.retention_ms / 4);
@@ -398,7 +399,7 @@ fn copies_are_erased_in_time_whether_or_not_the_file_is_reused() {
 }
 
 #[test]
-fn deletions_and_short_deadlines_leave_no_copies() {
+fn deleted_logs_and_logs_with_short_erasure_deadlines_leave_no_records_in_the_journal() {
     let mut rig = journaled(LogConfig::default()).delete();
     rig.dir.purge_deleted().unwrap();
     rig.log.set_config(LogConfig {
@@ -429,7 +430,7 @@ fn a_clean_shutdown_and_a_stray_need_no_journal() {
 }
 
 #[test]
-fn the_space_for_a_tail_is_returned_by_an_idle_log_and_after_a_kill() {
+fn space_reserved_for_an_in_memory_tail_is_freed_by_an_idle_log_and_after_a_kill() {
     let free_bytes = |rig: &TestLog| rig.files.space(&root()).unwrap().usable_bytes;
     let stay_idle = |mut rig: TestLog| {
         (0..2).for_each(|_| assert!(!rig.log.maybe_roll(NOW).unwrap()));

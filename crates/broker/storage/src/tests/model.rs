@@ -22,11 +22,11 @@ enum Step {
         batches: usize,
         age_ms: u64,
     },
-    /// Small appends, each with a commit that stays in flight.
+    /// Small appends, each with a journal sync that stays in flight.
     BeginCommits {
         batches: usize,
     },
-    /// Ends some of the commits in flight, starting anywhere.
+    /// Completes some of the journal syncs in flight, starting at any of them.
     FinishCommits {
         from: usize,
         count: usize,

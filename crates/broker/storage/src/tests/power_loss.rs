@@ -1,5 +1,5 @@
-//! Cuts the power at every call of the operations that change several names in a directory, on a disk
-//! that keeps any subset of the unsynced changes (ADR 62).
+//! Simulates a power loss at every call of the operations that change several names in a directory,
+//! on a disk that keeps any subset of the unsynced changes (ADR 62).
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::support::*;
 use crate::testing::{Faults, MemFiles};
 use crate::{LogDir, LogError};
 
-/// The subsets that are tried after each call.
+/// How many random subsets of the unsynced changes are tried after each call.
 const SEEDS: u64 = 12;
 
 /// Returns a log of five segments and 80 records, which uses the journal and has no checkpoint.
@@ -29,8 +29,8 @@ fn try_flush(rig: &mut TestLog) -> Result<(), LogError> {
     job.map_or(Ok(()), |job| rig.log.on_flushed(job.run()))
 }
 
-/// Checks that no power loss during `operation` looks like damage, brings a deletion that was not asked
-/// for, or loses a flushed record below `kept_below`.
+/// Checks that no power loss during `operation` is reported as damage, moves the log start offset
+/// above `start_max`, or loses a flushed record below `kept_below`.
 fn assert_safe(start_max: i64, kept_below: i64, operation: fn(&mut TestLog) -> Option<()>) {
     for calls in 0.. {
         let mut rig = journaled_log();
@@ -76,7 +76,7 @@ fn records_in_a_new_segment_survive_whichever_changes_of_the_roll_are_lost() {
 }
 
 #[test]
-fn a_journal_marker_outlives_the_unsynced_names_of_its_segments() {
+fn a_journal_marker_is_kept_until_the_names_of_its_segments_are_durable() {
     assert_safe(0, i64::MAX, |rig| {
         roll_twice(rig)?;
         rig.log.sync_all().ok()
@@ -84,7 +84,7 @@ fn a_journal_marker_outlives_the_unsynced_names_of_its_segments() {
 }
 
 #[test]
-fn a_partly_undone_deletion_costs_no_later_record() {
+fn a_deletion_that_a_power_loss_partly_undoes_loses_no_later_record() {
     assert_safe(70, i64::MAX, |rig| {
         rig.log.set_log_start_offset(offset(70)).ok()?;
         try_flush(rig).ok()?;

@@ -321,7 +321,7 @@ fn readers_and_the_writer_never_disagree() {
 }
 
 #[test]
-fn old_pages_are_taken_once_and_never_near_the_log_end() {
+fn pages_to_drop_from_the_cache_are_returned_once_and_never_near_the_log_end() {
     let mut rig = TestLog::new(LogConfig {
         segment_bytes: 9 << 20,
         ..LogConfig::default()
@@ -344,7 +344,7 @@ fn old_pages_are_taken_once_and_never_near_the_log_end() {
 }
 
 #[test]
-fn what_the_kernel_may_have_read_ahead_is_not_newest() {
+fn bytes_that_the_kernel_may_have_read_ahead_are_not_served_without_a_crc_check() {
     let mut rig = TestLog::new(LogConfig::default());
     let reader = rig.log.reader();
     let slice = |at| reader.locate(offset(at), offset(at + 1), 1, true).unwrap();

@@ -98,7 +98,7 @@ fn segments_after_a_torn_batch_are_removed() {
 }
 
 #[test]
-fn the_scan_begins_at_the_recovery_point() {
+fn the_recovery_scan_begins_at_the_recovery_point() {
     let mut rig = TestLog::new(LogConfig {
         segment_bytes: 1 << 20,
         ..config()
@@ -261,7 +261,7 @@ fn well_formed_but_wrong_epoch_checkpoint_is_rebuilt() {
 }
 
 #[test]
-fn the_last_five_batches_survive_a_restart_of_either_kind() {
+fn the_last_five_batches_of_a_producer_survive_clean_and_unclean_restarts() {
     for clean in [true, false] {
         let mut rig = TestLog::new(config());
         for n in 0..9 {
@@ -327,7 +327,7 @@ fn leftover_files_are_removed_at_startup() {
 }
 
 #[test]
-fn an_unfinished_swap_is_finished() {
+fn recovery_completes_an_interrupted_compaction_swap() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 30);
     rig.flush();

@@ -66,7 +66,7 @@ fn segments_older_than_retention_ms_are_deleted() {
 }
 
 #[test]
-fn a_size_limit_explains_a_deletion_only_after_enough_growth() {
+fn a_log_is_past_size_retention_only_after_enough_growth() {
     let limited = LogConfig {
         retention_bytes: Some(100_000),
         ..config()
@@ -120,7 +120,7 @@ fn oldest_segments_beyond_retention_bytes_are_deleted() {
 }
 
 #[test]
-fn without_the_delete_policy_only_the_log_start_counts() {
+fn without_the_delete_policy_only_the_log_start_offset_deletes_segments() {
     let kept = LogConfig {
         retention_ms: Some(0),
         cleanup_delete: false,
@@ -404,7 +404,7 @@ fn a_refreshed_scrub_reads_every_byte_once() {
 }
 
 #[test]
-fn a_log_over_its_share_of_segments_rolls_only_by_size() {
+fn a_log_that_holds_early_rolls_rolls_only_by_size() {
     for (is_held, rolls) in [(false, true), (true, false)] {
         let mut rig = TestLog::new(crate::LogConfig {
             segment_index_bytes: 4,
@@ -465,7 +465,8 @@ fn a_retry_is_recognized_after_its_segment_is_deleted_and_the_power_fails() {
         appended.unwrap();
         rig.flush();
         assert!(rig.log.maybe_roll(WallClockMs(i64::MAX / 2)).unwrap());
-        // The snapshot of the roll is written, lost with the process, or still waiting.
+        // Cover three cases: the producer snapshot of the roll is written, lost with the process,
+        // or still waiting to be written.
         match seed % 3 {
             0 => rig.flush(),
             1 => rig = rig.kill(),
@@ -486,7 +487,7 @@ fn a_retry_is_recognized_after_its_segment_is_deleted_and_the_power_fails() {
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_written_releases_only_a_waiting_deletion() {
+fn a_failed_snapshot_write_unblocks_only_the_deletion_that_was_waiting_for_it() {
     let mut rig = TestLog::new(LogConfig {
         segment_ms: 1,
         ..config()

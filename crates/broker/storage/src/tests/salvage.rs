@@ -77,14 +77,15 @@ fn all_batches_but_the_corrupt_one_can_be_imported() {
 }
 
 #[test]
-fn the_next_start_finishes_what_a_power_cut_has_interrupted() {
+fn the_next_start_finishes_a_salvage_that_a_power_loss_interrupted() {
     for calls in 0.. {
         let (rig, mut batches) = with_lost_files(65);
         rig.files.set_faults(Faults {
             calls_left: Some(calls),
             ..Faults::default()
         });
-        // After a restart, a broker no longer knows the kind that it had chosen.
+        // Use a different stray kind, because a restarted broker no longer knows the kind that it
+        // had chosen.
         let is_finished = set_aside_as(&rig, StrayKind::Truncated, 0).is_ok();
         let rig = rig.power_cut(calls);
         set_aside(&rig, 0).unwrap();
@@ -97,7 +98,7 @@ fn the_next_start_finishes_what_a_power_cut_has_interrupted() {
 }
 
 #[test]
-fn without_room_for_copies_the_corrupt_segment_still_becomes_a_stray() {
+fn without_space_for_copies_the_corrupt_segment_still_becomes_a_stray() {
     let (rig, _) = with_lost_files(65);
     assert!(set_aside(&rig, u64::MAX).is_err());
     assert_eq!(rig.dir.stray_count_of(StrayKind::PossibleLoss), 1);
@@ -136,7 +137,7 @@ fn batches_in_the_value_of_a_corrupt_record_are_ignored() {
     builder.push(NOW.0, None, Some(&embedded), &[]);
     let mut outer = builder.build();
     stamp(&mut outer, offset(102), epoch(0));
-    // The base offset, the magic byte and the CRC.
+    // Corrupt the base offset, the magic byte and the CRC in turn.
     for position in [0, 16, 17] {
         let mut corrupt = outer.to_vec();
         corrupt[position] ^= 0x80;
@@ -147,7 +148,7 @@ fn batches_in_the_value_of_a_corrupt_record_are_ignored() {
 }
 
 #[test]
-fn a_corrupt_length_that_points_at_a_later_batch_hides_none() {
+fn a_corrupt_length_that_points_at_a_later_batch_hides_no_intact_batch() {
     let mut batches = [100, 102, 104, 106].map(stored);
     let length = u32::try_from(2 * batches[1].len() - 12).unwrap();
     batches[1][8..12].copy_from_slice(&length.to_be_bytes());

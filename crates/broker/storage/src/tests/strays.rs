@@ -66,7 +66,7 @@ fn a_stray_stays_until_it_is_purged() {
 }
 
 #[test]
-fn an_import_survives_a_power_cut_at_every_step() {
+fn a_stray_import_survives_a_power_loss_at_every_step() {
     for calls in 0.. {
         let (files, dir, stray, batches) = with_stray();
         files.set_faults(Faults {
@@ -171,7 +171,7 @@ fn imported_batches_neither_duplicate_nor_fence_a_new_producer() {
 }
 
 #[test]
-fn an_imported_log_does_not_take_the_retry_of_a_deleted_batch_for_new() {
+fn an_imported_log_does_not_accept_the_retry_of_a_deleted_batch_as_new() {
     let mut log = TestLog::new(config()).log;
     log.set_imported_epoch(Some(epoch(3)));
     for (producer, leader_epoch) in [(0, 3), (1, 4), (2, 4)] {
@@ -188,7 +188,7 @@ fn an_imported_log_does_not_take_the_retry_of_a_deleted_batch_for_new() {
     assert_eq!(verdict(1), SequenceVerdict::New);
 }
 
-/// Creates the retained log of a deleted topic, with offsets 4 to 60 and high watermark 50.
+/// Creates the soft-deleted log of a deleted topic, with offsets 4 to 60 and high watermark 50.
 fn with_soft_deleted() -> (MemFiles, LogDir, Vec<Bytes>) {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 30);
@@ -235,7 +235,7 @@ fn a_soft_deleted_log_returns_with_its_offsets_after_a_restart() {
 }
 
 #[test]
-fn after_a_crash_a_removed_directory_differs_from_a_recreated_topic() {
+fn after_a_crash_a_removed_log_counts_as_vanished_but_a_recreated_topic_does_not() {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 3);
     rig.flush();
@@ -291,7 +291,7 @@ fn the_copy_of_a_stopped_move_can_be_imported_or_purged() {
 }
 
 #[test]
-fn a_tail_is_set_aside_once_and_whole_after_a_power_cut_at_any_step() {
+fn truncated_records_become_exactly_one_complete_stray_after_a_power_loss_at_any_step() {
     let set_aside = |rig: &TestLog| {
         rig.dir.set_aside(
             &LogTail::of(&rig.log, offset(10)),
@@ -328,7 +328,7 @@ fn a_tail_is_set_aside_once_and_whole_after_a_power_cut_at_any_step() {
 }
 
 #[test]
-fn a_tail_is_not_copied_into_the_reserve() {
+fn truncated_records_are_not_copied_to_a_stray_below_the_free_space_minimum() {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 30);
     rig.files.set_faults(Faults {

@@ -305,7 +305,7 @@ fn a_high_watermark_from_before_a_truncation_does_not_cover_new_records() {
 }
 
 #[test]
-fn producer_state_that_corruption_cut_short_is_not_used() {
+fn producer_state_that_is_incomplete_because_of_corruption_is_not_used() {
     let mut rig = TestLog::new(LogConfig {
         index_interval_bytes: 1,
         ..LogConfig::default()
@@ -387,7 +387,7 @@ fn only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
     rig.log.truncate_fully_and_start_at(offset(3)).unwrap();
     let mut rig = rig.kill();
     assert!(rig.log.needs_producers());
-    // A log that could not be restarted must be restarted again first.
+    // A log whose full truncation failed must repeat it before it asks for the producer state.
     rig.files.set_faults(Faults {
         space_left: Some(0),
         ..Faults::default()
@@ -415,7 +415,7 @@ fn only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
 }
 
 #[test]
-fn adopted_state_does_not_expect_a_continuing_producer_to_start_at_zero() {
+fn producer_state_from_the_leader_does_not_expect_a_continuing_producer_to_start_at_zero() {
     let mut leader = TestLog::new(config());
     let marker = end_transaction_marker(0, ProducerId(7), ProducerEpoch::ZERO, true, 0);
     for batch in [idempotent(7, 0, 0, 1), marker] {

@@ -100,7 +100,7 @@ fn a_log_that_had_records_never_counts_as_never_written() {
             rig.checkpoint();
         }
         crate::Files::remove_dir_all(&rig.files, &rig.partition_dir()).unwrap();
-        // The first start may end before it has told the controller.
+        // The first restart may crash before it has reported the missing log to the controller.
         let files = rig.files.after_kill();
         open_dir(&files).write_checkpoints(&[]).unwrap();
         let dir = open_dir(&files.after_kill());

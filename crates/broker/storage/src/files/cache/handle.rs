@@ -1,4 +1,5 @@
-//! A file of the cache: its descriptor may be closed between two calls, never during one.
+//! A file handle of the cache. Its descriptor may be closed between two calls, but never during a
+//! call.
 
 use std::fs;
 use std::io::{self, IoSlice};
@@ -19,8 +20,8 @@ use crate::nonblocking::may_wait;
 /// Maximum number of cached descriptors that one reopen evicts when the process has none left.
 const EVICTIONS_MAX: usize = 4;
 
-/// Any sync of more bytes writes them in steps first. Otherwise all of them would be queued at the
-/// disk together, ahead of every commit (guarantee `tenant-fairness`).
+/// An fsync of more dirty bytes than this first writes them in steps. Otherwise they would all be
+/// queued at the disk together, ahead of every journal sync (guarantee `tenant-fairness`).
 const LARGE_SYNC_BYTES: u64 = 40 << 20;
 const WRITE_BACK_STEP_BYTES: u64 = 1 << 20;
 
@@ -43,7 +44,8 @@ pub(super) struct Handle {
     synced: AtomicBool,
     /// Held during an fsync, because Linux reports an error to only one of two concurrent calls.
     syncing: Mutex<()>,
-    /// Empty while the file is closed, unless a sync has failed.
+    /// The appended bytes that are only in memory. Empty while the descriptor is closed, unless a
+    /// sync has failed.
     tail: Tail,
 }
 
@@ -91,7 +93,7 @@ impl Handle {
             if !may_sync {
                 return false;
             }
-            // The next sync of any file reports an error.
+            // Ignore an error here: the cache stores it, and the next sync of any file reports it.
             let _ = self.sync_open(&**file, LARGE_SYNC_BYTES);
         }
         *slot = None;
@@ -142,7 +144,8 @@ impl Handle {
         open()
     }
 
-    /// Runs a call that changes nothing. A thread that may not wait does not reopen the file for it.
+    /// Runs a read-only call on the file. If the descriptor is closed, a thread in non-blocking
+    /// mode gets `WouldBlock` instead of reopening it.
     fn inspect<T>(&self, call: impl FnOnce(&dyn File) -> io::Result<T>) -> io::Result<T> {
         if may_wait() {
             return self.with(true, call);
@@ -164,7 +167,8 @@ impl Handle {
         })
     }
 
-    /// An error counts as a failed sync, even for lack of space: the bytes may have been acknowledged.
+    /// Writes the in-memory tail to `file`. An error counts as a failed fsync, even for lack of
+    /// space, because the bytes may have been acknowledged.
     fn write_tail_to(&self, file: &dyn File) -> io::Result<()> {
         let written = self.tail.write_to(file).map_err(|error| {
             self.cache.sync_error.get_or_init(|| error.to_string());
@@ -211,7 +215,8 @@ impl Handle {
         Ok(())
     }
 
-    /// Takes the dirty bytes to be at the end, because large files are only appended to.
+    /// Writes the dirty bytes back in steps if there are more than `bytes_max`. They are assumed to
+    /// be at the end of the file, because large files are only appended to.
     fn write_back_if_over(&self, file: &dyn File, bytes_max: u64) -> io::Result<()> {
         let dirty_bytes = self.dirty_bytes.swap(0, Ordering::Relaxed);
         if dirty_bytes <= bytes_max {
@@ -265,7 +270,8 @@ impl File for Handle {
     }
 
     fn append_to_tail(&self, slices: &[IoSlice<'_>], position: u64) -> bool {
-        // An open, dirty file is not evicted without a sync, so its tail never lacks a descriptor.
+        // Buffer only while the descriptor is open. A dirty file is synced before its eviction, so
+        // a non-empty tail always has a descriptor to write to.
         let file = self.file.read();
         let is_kept = file.is_some() && self.tail.append(slices, position);
         if is_kept {

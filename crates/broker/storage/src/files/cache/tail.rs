@@ -1,7 +1,8 @@
 //! The end of a file, kept in memory so that many small appends share one write (ADR 68).
 //!
 //! # Invariants
-//! * The tail begins at or before the end of what the file has. Bytes leave it only after their write.
+//! * The tail begins at or before the end of the data in the file. Bytes leave the tail only after
+//!   they were written.
 //! * Neither a read nor an append to the tail waits for the disk.
 
 use std::io::{self, IoSlice};
@@ -20,7 +21,7 @@ const TOTAL_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug)]
 pub(super) struct Tail {
     unwritten: Mutex<Unwritten>,
-    /// Held during a write, so that a sync or a truncation cannot pass it.
+    /// Held while the tail is written, so that a sync or a truncation cannot overtake the write.
     writing: Mutex<()>,
     /// The size of all tails of the log directory.
     total_bytes: Arc<AtomicUsize>,
@@ -57,7 +58,7 @@ impl Tail {
         }
     }
 
-    /// Returns the positions that the file may not have yet.
+    /// Returns the byte range that may be only in memory, or `None` if the tail is empty.
     pub(super) fn range(&self) -> Option<Range<u64>> {
         self.unwritten.lock().range()
     }
@@ -76,7 +77,8 @@ impl Tail {
             None => unwritten.position = position,
         }
         self.total_bytes.fetch_add(added, Ordering::Relaxed);
-        // Buffers of a few sizes leave fewer gaps in the heap, and none exceeds the limit.
+        // Round the capacity up to a power of two: few distinct sizes fragment the heap less, and
+        // the capacity still stays within `TAIL_BYTES_MAX`.
         let length = unwritten.bytes.len();
         let capacity = (length + added).next_power_of_two();
         unwritten.bytes.reserve_exact(capacity - length);
@@ -101,7 +103,8 @@ impl Tail {
         TailRead::Copied(count)
     }
 
-    /// Writes the tail to `file`, and returns its size. After an error it stays readable.
+    /// Writes the tail to `file`, and returns the number of bytes written. After an error, the tail
+    /// stays readable.
     pub(super) fn write_to(&self, file: &dyn File) -> io::Result<usize> {
         if self.range().is_none() {
             return Ok(0);
@@ -117,7 +120,8 @@ impl Tail {
     }
 }
 
-/// Nothing is written: the journal keeps a file open until its acknowledged batches are synced.
+/// Dropping a tail discards its bytes. That is safe, because the journal keeps a file open until
+/// its acknowledged batches are synced.
 impl Drop for Tail {
     fn drop(&mut self) {
         let bytes = self.unwritten.get_mut().bytes.len();
@@ -162,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn every_other_way_to_the_file_writes_the_tail_first() {
+    fn every_other_access_to_a_file_writes_its_in_memory_tail_first() {
         let check = |call: fn(&Rig), expected| {
             let rig = rig();
             assert_eq!(contents(&*rig.file), "abcd");
@@ -198,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn tails_are_limited_one_by_one_and_together() {
+    fn in_memory_tails_are_limited_per_file_and_per_log_directory() {
         let total = Arc::new(AtomicUsize::new(0));
         let bytes = vec![0; TAIL_BYTES_MAX];
         let fill = |tail: &Tail| tail.append(&[IoSlice::new(&bytes)], 0);

@@ -78,7 +78,8 @@ impl SegmentRecovery<'_> {
                     && verified_end
                         .is_some_and(|verified_end| header.first_offset() >= verified_end)
                 {
-                    // This batch fits before the gap's end, so the previous base offset is corrupt.
+                    // This intact batch fits right after the verified offsets, so the gap was not
+                    // real: the previous batch's base offset is corrupt.
                     return Ok(checked.exclude_unverified_batch());
                 }
                 checked.bad = true;

@@ -13,7 +13,8 @@ use crate::index::{OffsetEntry, TimeEntry};
 use crate::names;
 use crate::scan::{Corruption, HeaderScan, LOOKUP_CHUNK, ScanError};
 
-/// An invalid batch header in a sealed segment, such as that of a batch which the file cuts short.
+/// An invalid batch header in a sealed segment, for example of a batch that extends beyond the end
+/// of the file.
 #[derive(Debug)]
 pub(in crate::log) struct BadHeader {
     pub(in crate::log) segment: Offset,
@@ -32,9 +33,9 @@ pub(super) struct Tail {
 }
 
 impl SegmentRecovery<'_> {
-    /// Removes the segments before the last gap below the log start offset. A power loss has undone
-    /// their deletion, and kept that of a later segment. Segments without such a gap stay, because
-    /// they may hold producer state that no snapshot has yet.
+    /// Completes a deletion that a power loss has partly undone: removes the segments before the
+    /// last offset gap below the log start offset. Without such a gap, segments below the log start
+    /// offset are kept, because they may hold producer state that no snapshot has yet.
     pub(super) fn finish_deletion(&mut self, all: &mut Vec<Candidate>) -> Result<(), LogError> {
         let start = self.open.marks.log_start_offset;
         let up_to_start = all.partition_point(|segment| Some(segment.base_offset) <= start);
@@ -53,8 +54,8 @@ impl SegmentRecovery<'_> {
         Ok(())
     }
 
-    /// Finds the end of a sealed segment. For an intact one it reads one index entry and the batch
-    /// headers after that entry.
+    /// Finds the end of a sealed segment. If the segment is intact, this reads only the last index
+    /// entry and the batch headers after that entry.
     pub(super) fn read_tail(
         &mut self,
         candidate: &Candidate,
@@ -68,7 +69,8 @@ impl SegmentRecovery<'_> {
                 return Ok(tail);
             }
         }
-        // The index is only a hint (guarantee `crash-recovery`).
+        // The index is only a hint, so scan the whole segment before concluding that records are
+        // missing.
         let (mut tail, scanned) = scan_from(candidate, 0);
         if let Err(ScanError::Bad { position, error }) = scanned {
             if Some(next_base) > self.open.marks.log_start_offset {
@@ -79,7 +81,8 @@ impl SegmentRecovery<'_> {
                     error,
                 });
             }
-            // The batches after it may be intact, and reachable only through the existing indexes.
+            // Treat the segment as complete: the batches after the invalid header may be intact,
+            // and reachable only through the existing indexes.
             return Ok(Tail {
                 end_offset: next_base,
                 max_timestamp: i64::MIN,
@@ -90,8 +93,8 @@ impl SegmentRecovery<'_> {
         Ok(tail)
     }
 
-    /// Returns whether the time index ends before the segment does. Retention would then take the
-    /// segment for older than it is.
+    /// Returns whether the time index lacks the segment's newest timestamp. Retention would then
+    /// consider the segment older than it is.
     pub(super) fn has_short_time_index(&self, candidate: &Candidate, tail: &Tail) -> bool {
         let last = self.last_entry(candidate, names::TIME_INDEX);
         last.is_some_and(|entry| TimeEntry::decode(entry).timestamp < tail.max_timestamp)

@@ -28,7 +28,8 @@ pub(in crate::log) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), Lo
     while let Some(found) = open.check_scan(base, scan.next())? {
         end = found.header.next_offset();
     }
-    // The syncs keep the order that `cleaner_swap.rs` requires.
+    // Sync the directory between the steps, so that a power loss cannot reorder them (see
+    // `cleaner_swap.rs`).
     open.state.sync_dir(&open.dir)?;
     let entries = check_partition_read("list", &open.dir, open.state.files.list(&open.dir))?;
     for entry in entries {

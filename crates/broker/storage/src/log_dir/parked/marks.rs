@@ -1,4 +1,4 @@
-//! The file in which a parked directory keeps what the checkpoint files had about it.
+//! The file in which a set-aside directory keeps its entries from the checkpoint files.
 
 use std::path::Path;
 
@@ -8,8 +8,8 @@ use ottla_types::{Offset, PartitionIndex};
 use crate::error::DiskError;
 use crate::log_dir::{FinalState, LogDir};
 
-/// File in a parked directory that stores the full topic name and the partition's checkpointed
-/// offsets.
+/// The file in a set-aside directory that stores the full topic name and the partition's
+/// checkpointed offsets.
 pub(in crate::log_dir) const MARKS: &str = "ottla-stray";
 
 /// What a directory needs to become a partition again, after it has left the checkpoint files.
@@ -17,7 +17,7 @@ pub(in crate::log_dir) struct Marks {
     pub(in crate::log_dir) topic: String,
     pub(in crate::log_dir) log_start_offset: Offset,
     pub(in crate::log_dir) recovery_point: Option<Offset>,
-    /// For a retained log, its final state and the total size of its segments in bytes.
+    /// For a soft-deleted log, its final state and the total size of its segments in bytes.
     pub(in crate::log_dir) soft_deleted: Option<(FinalState, u64)>,
 }
 
@@ -74,7 +74,7 @@ impl LogDir {
         }
     }
 
-    /// Saves the marks in the partition's directory, before that is renamed.
+    /// Saves `marks` in the partition's directory, before the directory is renamed.
     pub(super) fn save_marks(
         &self,
         marks: Marks,

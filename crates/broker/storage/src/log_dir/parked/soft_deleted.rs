@@ -1,7 +1,8 @@
 //! The logs of deleted topics that can still be undeleted (guarantee `complete-undelete`).
 //!
-//! # Invariants
-//! * A retained log is intact only if its segments have the size that was recorded at the deletion.
+//! # Invariant
+//! A soft-deleted log is intact only if its segments have the size that was recorded at the
+//! deletion.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,11 +18,11 @@ use crate::log_dir::removals::{FinalState, UNDELETED};
 use crate::names;
 
 impl LogDir {
-    /// Finds the retained logs on disk. Call it at startup, before opening any log.
+    /// Finds the soft-deleted logs on disk. Call it at startup, before opening any log.
     ///
     /// # Errors
-    /// The log directory cannot be listed, or the marks of a retained log cannot be read. The logs
-    /// found until then stay loaded.
+    /// Fails if the log directory cannot be listed, or the saved offsets of a soft-deleted log
+    /// cannot be read. The logs found until then stay loaded.
     pub fn load_soft_deleted(&self) -> Result<(), DiskError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
@@ -36,7 +37,7 @@ impl LogDir {
         Ok(())
     }
 
-    /// Calls `read` with the retained logs, without disk access.
+    /// Calls `read` with the soft-deleted logs, without disk access.
     pub fn with_soft_deleted<T>(
         &self,
         read: impl FnOnce(&BTreeMap<PartitionId, SoftDeletedLog>) -> T,
@@ -44,7 +45,8 @@ impl LogDir {
         read(&self.parking.index.lock().soft_deleted)
     }
 
-    /// Returns whether the partition has a retained log whose files are as they were at the deletion.
+    /// Returns whether the partition has a soft-deleted log whose files are as they were at the
+    /// deletion.
     pub fn is_soft_deleted_intact(&self, id: PartitionId) -> bool {
         let parked = self.parking.index.lock().find_soft_deleted(id);
         parked.is_some_and(|parked| {
@@ -63,13 +65,14 @@ impl LogDir {
         Ok(self.topic_id_in(&self.partition_path(topic, id.partition))? == Some(id.topic_id))
     }
 
-    /// Makes a retained log the partition's directory again. Call it before [`LogDir::open_log`].
-    /// Does nothing if there is none. A log that is not intact is left out, and becomes a stray.
-    /// The log records that no removal up to leader epoch `current` applies to it.
+    /// Undeletes a partition: renames its soft-deleted log, if there is one, to the partition's
+    /// directory. Call it before [`LogDir::open_log`]. A log that is not intact becomes a stray
+    /// instead. The restored log records that no deletion up to leader epoch `current` applies to
+    /// it.
     ///
     /// # Errors
-    /// Another topic has the directory name, another thread is changing the retained log, or the disk
-    /// fails. The log must not be opened then.
+    /// Fails if another topic has the directory name, another thread is changing the soft-deleted
+    /// log, or the disk fails. The log must not be opened then.
     pub fn restore_soft_deleted(
         &self,
         topic: &str,
@@ -92,8 +95,8 @@ impl LogDir {
         })
     }
 
-    /// Turns a retained log into a stray. Does nothing if there is none, or while another thread is
-    /// restoring or deleting it.
+    /// Turns a soft-deleted log into a stray. Does nothing if there is no such log, or while
+    /// another thread is restoring or deleting it.
     ///
     /// # Errors
     /// The log directory cannot be changed. The call can be repeated.
@@ -106,7 +109,7 @@ impl LogDir {
             .try_for_each(|parked| self.end_retention(parked))
     }
 
-    /// Turns a claimed retained log into a stray.
+    /// Turns a claimed soft-deleted log into a stray.
     fn end_retention(&self, parked: &ParkedDir) -> Result<(), DiskError> {
         self.state.ensure_online()?;
         self.move_out(parked, |from| {
@@ -116,8 +119,8 @@ impl LogDir {
         })
     }
 
-    /// Parks a partition's directory. After a power loss that undoes the rename, startup finds the
-    /// partition and retains it again.
+    /// Renames a partition's directory to a soft-deleted directory. If a power loss undoes the
+    /// rename, startup finds the partition and soft-deletes it again.
     pub(in crate::log_dir) fn park_as_soft_deleted(
         &self,
         topic: &str,
@@ -126,7 +129,8 @@ impl LogDir {
     ) -> Result<(), DiskError> {
         let state = &self.state;
         let from = self.partition_path(topic, id.partition);
-        // Only a directory that was copied by hand can have left an earlier one.
+        // Turn an earlier soft-deleted log of this partition into a stray. It can exist only if a
+        // directory was copied by hand.
         self.keep_soft_deleted_as_stray(id)?;
         self.detach_from_journal(&from)?;
         for entry in check_partition_read("list", &from, state.files.list(&from))? {
@@ -140,7 +144,8 @@ impl LogDir {
         if final_state.is_some_and(|state| state.high_watermark == Offset::ZERO)
             && self.is_unwritten(topic, id.partition)
         {
-            // Without a segment it would not count as intact, which a full disk may also cause.
+            // Create an empty segment, because a log without a segment does not count as intact. On
+            // a full disk, the log stays without one.
             let path = from.join(names::segment_file(Offset::ZERO, names::LOG));
             match state.check_read("create", &path, state.files.open(&path, Access::Create)) {
                 Ok(_) | Err(DiskError::NoSpace) => {}

@@ -1,5 +1,6 @@
-//! Stray partitions: logs that are neither assigned to this broker nor known to be deleted. The copy
-//! of a move that has stopped counts as one too, until the broker removes it (ADR 47).
+//! Stray partitions: logs that are neither assigned to this broker nor known to be deleted. The
+//! unfinished copy of a stopped move between disks also counts as a stray, until the broker removes
+//! it (ADR 47).
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,8 @@ use crate::scan::{HeaderScan, LOOKUP_CHUNK, SCAN_CHUNK, ScanError};
 /// A partition directory that is neither assigned to this broker nor known to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stray {
-    /// The id in the directory's name, or one that is derived from it.
+    /// The id in the directory's name. For the copy of a stopped move, the id is derived from the
+    /// name.
     pub id: Uuid,
     pub directory: String,
     pub topic: String,
@@ -39,7 +41,8 @@ pub struct Stray {
 }
 
 impl Stray {
-    /// Returns what the name of a parked directory tells, or `None` if it is no stray.
+    /// Fills in the fields that a set-aside directory's name provides. `None` if the directory is
+    /// not a stray.
     fn named(parked: ParkedDir) -> Option<Stray> {
         let Parked::Stray(id) = parked.reason else {
             return None;
@@ -77,8 +80,8 @@ impl LogDir {
             .count()
     }
 
-    /// Sets the partitions whose copies are no strays, without disk access. Returns whether they
-    /// have changed.
+    /// Sets the partitions that are being moved to this directory, whose copies must not count as
+    /// strays. Returns whether the set has changed. Does not access the disk.
     pub fn set_moving_in(&self, ids: BTreeSet<PartitionId>) -> bool {
         let mut moving_in = self.parking.moving_in.lock();
         std::mem::replace(&mut *moving_in, ids) != *moving_in
@@ -111,8 +114,9 @@ impl LogDir {
         Ok(strays)
     }
 
-    /// Returns whether a stray has records, and both they and their files are older than `cutoff`.
-    /// Whatever cannot be read counts as newer. Blocks.
+    /// Returns whether a stray has segment files, and both their record timestamps and their
+    /// modification times are older than `cutoff`. A file that cannot be read counts as newer.
+    /// Blocks on the disk.
     pub fn is_stray_older(&self, stray: &Stray, cutoff: WallClockMs) -> bool {
         let dir = self.path().join(&stray.directory);
         let is_older = |name: &str| {
@@ -155,7 +159,8 @@ impl LogDir {
         })
     }
 
-    /// Parks the directory of a partition that is not open, with its checkpointed offsets.
+    /// Renames the directory of a partition that is not open to a stray, and saves its checkpointed
+    /// offsets in it.
     pub(in crate::log_dir) fn park_as_stray(
         &self,
         topic: &str,
@@ -165,7 +170,7 @@ impl LogDir {
         self.park_without_marks(topic, partition, "neither assigned nor deleted")
     }
 
-    /// Parks the directory of a partition that is not open as a stray, and logs `cause`.
+    /// Renames the directory of a partition that is not open to a stray, and logs `cause`.
     pub(in crate::log_dir) fn park_without_marks(
         &self,
         topic: &str,

@@ -1,8 +1,9 @@
 //! Finds the intact batches of a quarantined segment.
 //!
-//! The CRC of a batch covers neither its length nor its base offset, and a record's value may itself
-//! hold batches. So a batch counts only where the lengths lead, as far as they can be followed, and
-//! only if its offsets fit the segment's name and its neighbours.
+//! The CRC of a batch covers neither its length nor its base offset, and a record's value may
+//! itself contain batches. So the search follows the length fields for as long as possible before
+//! it scans byte by byte, and accepts a batch only if its offsets fit the segment's name and the
+//! neighboring batches.
 
 use std::io;
 use std::ops::Range;
@@ -14,8 +15,8 @@ use ottla_types::Offset;
 use crate::files::{File, is_unreadable, read_zeroing_bad_pages};
 use crate::scan::{CRC_FROM, HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError, check_body};
 
-/// The search of one file ends after this many wrong CRCs and ends of runs. The first can each take
-/// a read of the whole file, and the second each make a stray.
+/// The search of one file stops after this many wrong CRCs and ended runs in total. Each wrong CRC
+/// can cost a read of the whole file, and each run creates a stray.
 const CORRUPTIONS_MAX: usize = 64;
 
 /// Size of the base offset and length fields, which a batch's length does not include.
@@ -30,7 +31,8 @@ pub(super) struct Run {
     pub(super) has_gaps: bool,
 }
 
-/// Returns the runs of a segment file, in file order. `may_have_gaps` says that it may be compacted.
+/// Returns the runs of intact batches in a segment file, in file order. `may_have_gaps` means that
+/// the segment may be compacted.
 pub(super) fn find_runs(
     file: &dyn File,
     size: u64,
@@ -84,7 +86,7 @@ pub(super) fn find_runs(
 struct OffsetCheck {
     /// The byte position after the previous batch.
     position: u64,
-    /// The offset after the previous batch, by that batch's header.
+    /// The offset after the previous batch, as stated in that batch's header.
     stated: Offset,
     /// The offset that a batch at `position` has in a log without gaps, if that is known.
     expected: Option<Offset>,
@@ -100,7 +102,8 @@ impl OffsetCheck {
         let adjacent = next.filter(|next| next.position == batch.end());
         let is_continued = adjacent.is_some_and(|next| next.header.first_offset() == end);
         let overlaps = first < self.stated || next.is_some_and(|next| !next.follows(batch));
-        // With no batch right after it, only compaction explains a gap before a batch.
+        // If no adjacent batch follows to confirm this batch's offsets, accept an offset gap before
+        // it only if the log may be compacted.
         let is_gap_plausible = expected.is_none() || adjacent.is_some() || self.may_have_gaps;
 
         let is_accepted =
@@ -157,12 +160,14 @@ impl Search<'_> {
         if end < position + BATCH_OVERHEAD as u64 || !is_boundary {
             return Ok(None);
         }
-        // If the length is what is corrupt, it may point past intact batches.
+        // Look for an earlier end at which the CRC matches: if the length field is the corrupt
+        // part, it may point past intact batches.
         let earlier = self.end_by_crc(position + CRC_FROM..end, crc)?;
         Ok(Some(earlier.unwrap_or(end)))
     }
 
-    /// Returns the position of the first header in `range` up to which the bytes have the CRC `wanted`.
+    /// Returns the position of the first batch header in `range` such that the bytes before it in
+    /// `range` have the CRC `wanted`.
     fn end_by_crc(&self, range: Range<u64>, wanted: u32) -> io::Result<Option<u64>> {
         let mut buffer = Vec::new();
         let mut crc = 0;
@@ -187,7 +192,7 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// Seeks an intact batch at every byte from `from` on.
+    /// Looks for an intact batch at every byte position from `from` on.
     fn search_bytes_from(&mut self, from: u64) -> io::Result<Option<LocatedBatch>> {
         let mut buffer = vec![0; SCAN_CHUNK + BATCH_OVERHEAD - 1];
         for start in (from..self.size).step_by(SCAN_CHUNK) {
@@ -206,7 +211,8 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// Reads the bytes of a header. Those that are unreadable or beyond the file are zero.
+    /// Reads the bytes of a batch header. Bytes that are unreadable or beyond the end of the file
+    /// are zero.
     fn header_bytes(&self, position: u64) -> io::Result<[u8; BATCH_OVERHEAD]> {
         let mut bytes = [0; BATCH_OVERHEAD];
         read_zeroing_bad_pages(self.file, &mut bytes, position)?;

@@ -31,7 +31,7 @@ fn assert_no_leftovers(rig: &TestLog) {
 }
 
 #[test]
-fn a_crash_or_power_loss_at_any_call_loses_nothing() {
+fn a_crash_or_power_loss_at_any_call_of_a_compaction_pass_loses_nothing() {
     for calls in 0.. {
         let (mut rig, pass) = second_pass();
         let table = rig.table();
@@ -67,7 +67,7 @@ fn a_crash_or_power_loss_at_any_call_loses_nothing() {
 }
 
 #[test]
-fn a_full_disk_ends_the_pass_and_a_later_one_succeeds() {
+fn a_full_disk_ends_a_compaction_pass_and_a_later_pass_succeeds() {
     let full = (0..8).map(|n| Faults {
         space_left: Some(n * 60),
         ..Faults::default()
@@ -111,7 +111,7 @@ fn a_swap_that_a_full_copy_on_write_disk_interrupts_is_completed_later() {
 }
 
 #[test]
-fn the_minimum_lag_passes_while_the_expiry_clock_is_behind() {
+fn the_minimum_compaction_lag_elapses_even_if_the_earliest_time_bound_is_behind() {
     let mut rig = compacted(CompactionConfig {
         min_lag_ms: 2_000,
         max_lag_ms: None,
@@ -147,7 +147,7 @@ fn a_damaged_segment_is_reported_and_not_compacted() {
 }
 
 #[test]
-fn a_change_of_the_log_cancels_the_swap() {
+fn a_change_of_the_log_cancels_the_swap_of_a_compacted_segment() {
     let changes: [fn(&mut TestLog); 3] = [
         |rig| rig.log.truncate_to(offset(40)).unwrap(),
         |rig| drop(rig.log.set_log_start_offset(offset(140)).unwrap()),
@@ -164,7 +164,7 @@ fn a_change_of_the_log_cancels_the_swap() {
 }
 
 #[test]
-fn a_pass_over_a_deleted_log_leaves_its_successor_alone() {
+fn compacting_a_deleted_log_does_not_touch_a_new_log_of_the_same_name() {
     let (rig, mut pass) = second_pass();
     let rig = rig.delete();
     let paths = rig.files.paths(&rig.partition_dir());
@@ -177,7 +177,7 @@ fn a_pass_over_a_deleted_log_leaves_its_successor_alone() {
 }
 
 #[test]
-fn a_fetch_and_a_scrub_that_began_before_a_swap_complete() {
+fn a_fetch_and_a_scrub_complete_although_compaction_swaps_their_segment() {
     let (mut rig, pass) = second_pass();
     let reader = rig.log.reader();
     let end = rig.log.log_end_offset();
@@ -194,7 +194,7 @@ fn a_fetch_and_a_scrub_that_began_before_a_swap_complete() {
 }
 
 #[test]
-fn a_scrub_does_not_take_a_replaced_segment_for_a_damaged_one() {
+fn a_scrub_does_not_report_a_segment_that_compaction_replaced_as_damaged() {
     let (mut rig, pass) = second_pass();
     let mut scrub = rig.log.reader().scrub(rig.log.log_end_offset());
     rig.run_pass(pass).unwrap();
@@ -216,7 +216,7 @@ fn corruption_in_a_merged_segment_is_quarantined_at_a_segment_boundary() {
 }
 
 #[test]
-fn a_missing_segment_is_told_from_the_gaps_of_compaction() {
+fn a_missing_segment_is_distinguished_from_the_offset_gaps_of_compaction() {
     let mut rig = compacted(EAGER);
     for key in 0..120 {
         rig.put(&format!("k{key}=kept"));
@@ -237,7 +237,7 @@ fn a_missing_segment_is_told_from_the_gaps_of_compaction() {
 }
 
 #[test]
-fn a_tombstone_is_kept_from_the_latest_time_until_the_earliest() {
+fn tombstone_retention_starts_at_the_latest_time_bound_and_ends_by_the_earliest() {
     let mut rig = compacted(EAGER);
     rig.put("a=1 a b=1");
     for (earliest, latest, is_kept) in [

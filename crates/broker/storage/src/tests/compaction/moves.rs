@@ -1,4 +1,5 @@
-//! Tests of moves between log directories, during all that changes a log.
+//! Tests of moves between log directories while the log is appended to, truncated, trimmed by
+//! retention or compacted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ fn switch(
     target.take_over(&rig.dir, &mut rig.log, copy, end, NOW)
 }
 
-/// Describes all that a move must keep.
+/// Returns the parts of a log's state that a move between log directories must preserve.
 fn state(log: &Log) -> impl PartialEq + std::fmt::Debug + use<> {
     let reader = log.reader();
     let offsets = log.log_start_offset()..log.log_end_offset();
@@ -81,7 +82,7 @@ fn a_copy_follows_appends_truncation_retention_and_compaction() {
             copy.step(&rig.log.reader(), 1 + random.below(3_000) as u64)
                 .unwrap();
         }
-        // Records that take the place of copied ones, with the same size.
+        // Append records of the same size at the offsets of records that were already copied.
         rig.put("last=a");
         if seed % 2 == 0 {
             assert!(copy.step(&rig.log.reader(), u64::MAX).unwrap().1);
@@ -112,7 +113,7 @@ fn a_copy_follows_appends_truncation_retention_and_compaction() {
 }
 
 #[test]
-fn a_crash_at_any_step_leaves_one_complete_log() {
+fn a_crash_at_any_step_of_a_move_between_disks_leaves_one_complete_log() {
     let mut duplicates = 0;
     for calls in 0.. {
         let mut is_done = false;
@@ -171,7 +172,7 @@ fn a_crash_at_any_step_leaves_one_complete_log() {
 }
 
 #[test]
-fn a_failed_switch_leaves_the_source_in_use_and_can_be_repeated() {
+fn a_failed_move_between_disks_leaves_the_source_in_use_and_can_be_repeated() {
     let full = || Faults {
         space_left: Some(0),
         ..Faults::default()
@@ -208,7 +209,7 @@ fn a_failed_switch_leaves_the_source_in_use_and_can_be_repeated() {
 }
 
 #[test]
-fn a_marked_source_with_other_records_than_its_twin_is_kept() {
+fn the_source_of_an_interrupted_move_is_kept_if_its_copy_has_other_records() {
     let mut rig = TestLog::new(config());
     let files = MemFiles::new();
     let target = open("/other", &files);

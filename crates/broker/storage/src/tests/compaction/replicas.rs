@@ -42,7 +42,7 @@ fn purged() -> TestLog {
 }
 
 #[test]
-fn a_copy_with_gaps_survives_a_power_loss_after_every_batch() {
+fn a_follower_with_compaction_gaps_survives_a_power_loss_after_every_batch() {
     let leader = purged();
     let mut follower = compacted(EAGER);
     while follower.log.log_end_offset() < leader.log.log_end_offset() {
@@ -100,7 +100,7 @@ fn a_gap_outside_the_compacted_range_is_rejected() {
 }
 
 #[test]
-fn records_of_a_new_history_below_the_old_marks_are_compacted() {
+fn records_appended_after_a_truncation_below_the_compaction_marks_are_compacted() {
     let mut partial_copy = compacted(EAGER);
     assert!(copy_batch(&purged(), &mut partial_copy));
     let mut truncated = purged();
@@ -113,7 +113,7 @@ fn records_of_a_new_history_below_the_old_marks_are_compacted() {
 }
 
 #[test]
-fn a_leader_with_damaged_marks_assumes_that_it_removed_tombstones() {
+fn a_leader_with_damaged_compaction_marks_assumes_that_it_removed_tombstones() {
     let leader = purged();
     let uncompacted = uncompacted();
     let mut follower = compacted(EAGER);

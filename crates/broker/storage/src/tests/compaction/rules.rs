@@ -88,7 +88,7 @@ fn the_dirty_ratio_must_be_exceeded_and_unchanged_segments_are_not_rewritten() {
 }
 
 #[test]
-fn young_uncommitted_and_unflushed_records_replace_nothing() {
+fn compaction_keeps_a_value_if_its_successor_is_too_young_uncommitted_or_unflushed() {
     let mut rig = compacted(CompactionConfig {
         min_lag_ms: 50,
         ..EAGER
@@ -148,7 +148,7 @@ fn an_emptied_batch_does_not_hide_the_greatest_timestamp() {
 }
 
 #[test]
-fn a_timestamp_in_the_future_does_not_postpone_the_maximum_lag() {
+fn a_future_timestamp_does_not_postpone_the_maximum_compaction_lag() {
     let mut rig = compacted(EAGER);
     rig.put("a=1 a=2");
     assert_eq!(rig.clean(-60_000), None);

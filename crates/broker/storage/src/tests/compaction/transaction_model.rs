@@ -21,13 +21,14 @@ enum Entry {
 
 struct World {
     random: Seeded,
-    /// The leader is first. Followers copy only committed batches.
+    /// The replicas, with the leader first. Followers copy only committed batches.
     replicas: Vec<TestLog>,
     model: Vec<Entry>,
     high_watermark: i64,
     time_ms: i64,
     is_compacted: bool,
-    /// Without tombstones, only a removed marker can force a refill.
+    /// Whether the history has tombstones. Without them, only a removed transaction marker can
+    /// force a follower to re-replicate.
     has_tombstones: bool,
     rereplications: usize,
 }

@@ -84,14 +84,14 @@ fn committed_then_aborted() -> TestLog {
 }
 
 #[test]
-fn an_unreplicated_marker_stays_unstable_across_a_restart() {
+fn a_transaction_with_an_unreplicated_marker_stays_unstable_across_a_restart() {
     let mut rig = committed_then_aborted().restart();
     let stable = [1, 2, 3, 4].map(|at| rig.log.advance_last_stable_offset(offset(at)).get());
     assert_eq!(stable, [0, 2, 2, 4]);
 }
 
 #[test]
-fn the_index_has_kafkas_format_and_is_rebuilt_only_if_lost() {
+fn the_transaction_index_has_kafkas_format_and_is_rebuilt_only_if_lost() {
     let rig = committed_then_aborted().restart();
     let path = segment_path(&rig.partition_dir(), 0, "txnindex");
     let expected = [
@@ -112,7 +112,7 @@ fn the_index_has_kafkas_format_and_is_rebuilt_only_if_lost() {
 }
 
 #[test]
-fn a_marker_with_a_flipped_outcome_is_damage() {
+fn a_transaction_marker_with_a_flipped_commit_bit_is_reported_as_damage() {
     let rig = committed_then_aborted().restart();
     let dir = rig.partition_dir();
     rig.files.lose(&segment_path(&dir, 0, "txnindex"));
