@@ -1,4 +1,5 @@
-//! A store whose requests are counted, whose writes are confirmed, and whose reads are checked.
+//! Wraps an object store: counts its requests, confirms each write by reading it back, and verifies
+//! what it reads.
 
 use std::{
     io::Read as _,
@@ -22,12 +23,13 @@ use crate::{
     store::{BucketError, ObjectSizes, Store},
 };
 
-/// The most that a manifest, index or point may expand to.
+/// The maximum decompressed size of a manifest, index or restore point.
 pub(crate) const DECODED_BYTES_MAX: u64 = 1 << 30;
-/// Beyond `ALWAYS_DECODED_BYTES`, an object may decode to this multiple of its size.
+/// An object that decompresses to more than `ALWAYS_DECODED_BYTES` may expand by at most this
+/// factor.
 const EXPANSION_MAX: u64 = 1_000;
 const ALWAYS_DECODED_BYTES: u64 = 8 << 20;
-/// Begins a frame that a decoder skips (RFC 8878, section 3.1.2).
+/// The magic number of a zstd frame that a decoder skips (RFC 8878, section 3.1.2).
 const SKIPPABLE_FRAME: u32 = 0x184D_2A50;
 
 /// A kind of request to the object store, by which requests and errors are counted.
@@ -57,7 +59,8 @@ pub struct Traffic {
     pub read_bytes: AtomicU64,
 }
 
-/// A cheap handle. All its methods fail with a [`BucketError`] that names the object.
+/// A cheaply cloned handle to the object store. All its methods fail with a [`BucketError`] that
+/// names the object.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     pub(crate) store: Arc<dyn Store>,
@@ -66,7 +69,8 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// `cache_bytes` bounds the cached objects together with the downloads for clients.
+    /// Creates a handle. `cache_bytes` limits the memory of the cached objects and of the downloads
+    /// in flight for clients.
     pub fn new(store: Arc<dyn Store>, cache_bytes: usize) -> Bucket {
         let cache = Arc::new(Cache::new(Arc::clone(&store), cache_bytes));
         Bucket {
@@ -110,7 +114,7 @@ impl Bucket {
     /// `Unavailable` if the store cannot be listed.
     pub async fn sizes(&self, directory: &str) -> Result<ObjectSizes, BucketError> {
         let mut sizes = self.count(Operation::List, self.store.list(directory).await)?;
-        // SeaweedFS 4.18 can list foreign keys.
+        // Drop names outside the directory, which SeaweedFS 4.18 can include in a listing.
         sizes.retain(|name, _| {
             name.strip_prefix(directory)
                 .is_some_and(|rest| rest.starts_with('/'))
@@ -118,7 +122,8 @@ impl Bucket {
         Ok(sizes)
     }
 
-    /// Returns the topics that have objects, or had some on SeaweedFS.
+    /// Returns the topics that have objects in the bucket. SeaweedFS also lists topics whose
+    /// objects were all deleted.
     ///
     /// # Errors
     /// `Unavailable` if the store cannot be listed.
@@ -142,7 +147,8 @@ impl Bucket {
         Ok(())
     }
 
-    /// Stores `parts`, and reads the last of them back, which a store that lies cannot fake.
+    /// Stores `parts` as one object, and confirms the write by reading back up to 4 KiB from its
+    /// end.
     pub(crate) async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), BucketError> {
         let size = parts.iter().map(|part| part.len() as u64).sum::<u64>();
         let last = parts.last().cloned().unwrap_or_default();
@@ -211,7 +217,8 @@ pub(crate) fn encode<T: Serialize>(format: Format, value: &T) -> Bytes {
 
 pub(crate) fn compress(format: Format, encoded: &[u8]) -> Bytes {
     let mut body = zstd::bulk::compress(encoded, 1).expect("memory can be compressed");
-    // Padding keeps an object readable whose content is very repetitive.
+    // Pad an object that compresses very well, or readers would reject it for exceeding
+    // `EXPANSION_MAX`.
     if encoded.len() as u64 > decoded_bytes_max(&body) {
         let padding = u32::try_from(encoded.len() as u64 / EXPANSION_MAX).unwrap_or(0);
         body.extend([SKIPPABLE_FRAME, padding].map(u32::to_le_bytes).concat());
@@ -245,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_object_that_decodes_to_much_is_corrupt_and_is_never_written() {
+    fn an_object_that_expands_too_much_is_rejected_as_corrupt_and_never_written() {
         let format = ottla_format::BUCKET_POINT;
         let text = "a".repeat(9 << 20);
         let unpadded = zstd::bulk::compress(&codec::encode(&text), 1).unwrap();

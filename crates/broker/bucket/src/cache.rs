@@ -1,9 +1,9 @@
-//! The objects and chunks that clients read, in memory.
+//! The in-memory cache of the objects and chunks that clients read from the bucket.
 //!
 //! # Invariants
-//! * Half of the capacity is for downloads in flight, which tenants share (guarantee
-//!   `tenant-fairness`), and half for what they brought. At most half of that is read ahead, so
-//!   that it is not evicted before its use.
+//! * Half of the memory is for downloads in flight, which tenants share (guarantee
+//!   `tenant-fairness`), and half for completed downloads. Read-ahead may fill at most half of the
+//!   latter, so that its data is not evicted before it is used.
 //! * A download runs to its end, so a client makes progress even if each of its fetches times out.
 
 use std::{any::Any, fmt, sync::Arc};
@@ -28,17 +28,19 @@ pub(crate) type Loaded<T> = Result<(T, usize), BucketError>;
 pub(crate) type Value = Arc<dyn Any + Send + Sync>;
 pub(crate) type Download = Shared<BoxFuture<'static, Result<Value, BucketError>>>;
 
-/// The least that an entry is charged, which also bounds the number of requests in flight.
+/// The minimum number of bytes that a download is charged, which also bounds the number of requests
+/// in flight.
 const ENTRY_BYTES: usize = 64 << 10;
-/// What one read needs: a manifest, a page, an index and a chunk. If the last of them fills the cache,
-/// they must not evict each other.
+/// The newest entries that are never evicted. One read needs four (a manifest, a page, an index and
+/// a chunk), and they must not evict each other if the cache is small.
 const ENTRIES_KEPT: usize = 4;
 
 struct Entry {
     download: Download,
-    /// Zero while it is in flight.
+    /// The entry's size in memory. Zero while its download is in flight.
     bytes: usize,
-    /// Its expected size if it was read ahead and nobody has asked for it yet, otherwise zero.
+    /// The entry's expected size if it was read ahead and no reader has asked for it yet, otherwise
+    /// zero.
     ahead_bytes: usize,
 }
 
@@ -46,7 +48,7 @@ struct State {
     entries: LruCache<Key, Entry>,
     bytes: usize,
     ahead_bytes: usize,
-    /// The last error that was logged, since clients retry at once.
+    /// The last error that was logged. It is not logged again, because clients retry at once.
     logged: Option<BucketError>,
 }
 
@@ -77,7 +79,8 @@ impl Cache {
         self.state.lock().bytes
     }
 
-    /// Returns a cached value, or downloads it once `tenant` has room for `bytes`.
+    /// Returns a cached value, or downloads it once `tenant` can reserve `bytes` of download
+    /// memory.
     pub(crate) async fn get<T: Any + Send + Sync>(
         self: &Arc<Self>,
         key: Key,
@@ -120,7 +123,7 @@ impl Cache {
         sizes.map_while(reserve).collect()
     }
 
-    /// Adds what this process has just written.
+    /// Caches an object that this process has just uploaded.
     pub(crate) fn insert<T: Any + Send + Sync>(&self, key: Key, value: T, bytes: usize) {
         let download = ready(Ok(Arc::new(value) as Value)).boxed().shared();
         let mut state = self.state.lock();
@@ -136,7 +139,8 @@ impl Cache {
         state.charge(key, bytes, self.capacity);
     }
 
-    /// Starts a download unless `key` is known. `ahead_bytes` is its size if nobody waits for it yet.
+    /// Starts a download unless `key` is cached or in flight. `ahead_bytes` is the expected size
+    /// for a read-ahead, and zero if a reader is waiting.
     pub(crate) fn begin<T: Any + Send + Sync>(
         self: &Arc<Self>,
         key: Key,
@@ -183,7 +187,7 @@ impl Cache {
             {
                 tracing::warn!(%error, "read from the bucket failed");
             }
-            // The next reader tries again.
+            // Do not cache a failure, so that the next reader tries again.
             if loaded.is_err() {
                 state.remove(key);
             }
@@ -209,7 +213,8 @@ impl State {
         }
     }
 
-    /// Sets the size of a completed entry, and evicts others to make room.
+    /// Sets the size of a completed entry, and evicts the least recently used entries until the
+    /// cache fits in `capacity`.
     fn charge(&mut self, key: Key, bytes: usize, capacity: usize) {
         if let Some(entry) = self.entries.get_mut(&key) {
             let bytes = bytes + 256;

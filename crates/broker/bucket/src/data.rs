@@ -23,7 +23,7 @@ pub const OBJECT_BYTES: usize = 32 << 20;
 #[serde(deny_unknown_fields)]
 pub struct DataRef {
     pub id: ObjectId,
-    /// The size of the batches, and so the position of the index.
+    /// The total size of the batches, which is also the byte position of the index.
     pub batch_bytes: u64,
     pub index_bytes: u64,
 }
@@ -50,7 +50,7 @@ impl DataRef {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Index {
-    /// The object's own id, which exposes one that was copied to another name.
+    /// The object's own id, which reveals an object that was copied to another name.
     pub id: ObjectId,
     pub chunks: Vec<Chunk>,
     /// The aborted transactions that overlap a segment, in the order of their markers.
@@ -86,13 +86,13 @@ pub struct DataWriter {
     parts: Vec<Bytes>,
     chunks: Vec<Chunk>,
     bytes: usize,
-    /// That of the first batch.
+    /// The largest timestamp of the first batch.
     pub(crate) first_timestamp: Option<i64>,
 }
 
 impl DataWriter {
-    /// Adds up to [`CHUNK_BYTES`] of valid batches, which are all that the partition has from `start`
-    /// to their end. Returns that end.
+    /// Adds up to [`CHUNK_BYTES`] of valid batches. They must be all of the partition's batches
+    /// from `start` to their own end. Returns the offset after the last batch.
     pub fn push(&mut self, partition: PartitionId, start: Offset, records: Bytes) -> Offset {
         if records.is_empty() {
             return start;

@@ -15,7 +15,7 @@ use object_store::{
     },
 };
 
-/// Below the time after which S3 closes an idle connection.
+/// How long an idle connection is kept. S3 closes idle connections a little later.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ impl HttpConnector for Http {
         let value = options
             .get_config_value(&ClientConfigKey::AllowHttp)
             .unwrap_or_default();
-        // These are the spellings that the crate takes as true.
+        // These are the spellings that `object_store` accepts as true.
         let allows_http = ["1", "on", "true", "y", "yes"].contains(&&*value.to_ascii_lowercase());
         Ok(HttpClient::new(Http {
             allows_http,

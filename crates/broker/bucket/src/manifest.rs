@@ -1,8 +1,8 @@
-//! The list of a remote log's segments. Old ones are in pages, so that a change rewrites little, and
-//! a reader needs little memory.
+//! Manifests: the lists of a remote log's segments. Older segments are listed in separate page
+//! objects, so that a change rewrites little, and a reader needs little memory.
 //!
 //! # Invariant
-//! Segments are in offset order and do not overlap. A gap between two of them is lost data.
+//! Segments are in offset order and do not overlap. A gap between two segments means lost data.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +28,7 @@ pub(crate) const PAGE_SEGMENTS: usize = 512;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// The pointer that was to be committed for this manifest.
+    /// The description of the remote log that the uploader was about to commit to the metadata.
     pub log: RemoteLog,
     /// The earliest time at which a tombstone or marker below `log.clean` expires.
     pub next_horizon: Option<WallClockMs>,
@@ -39,11 +39,12 @@ pub struct Manifest {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub later_markers: BTreeMap<ProducerId, LaterMarker>,
     pub(crate) pages: Vec<Page>,
-    /// The segments after those of the pages.
+    /// The newest segments, which follow the segments listed in `pages`.
     pub(crate) segments: Vec<Segment>,
 }
 
-/// How a transaction ends. That is always known, because segments end below the last stable offset.
+/// The outcome of a transaction whose marker is not uploaded yet. The outcome is always known,
+/// because segments end below the last stable offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LaterMarker {
@@ -51,7 +52,8 @@ pub struct LaterMarker {
     pub commit: bool,
 }
 
-/// All batches in the offsets `start..end`. The object may hold later ones, which are void.
+/// An uploaded segment: all batches in the offsets `start..end`. Its object may also hold later
+/// batches, which readers must ignore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Segment {
@@ -60,11 +62,11 @@ pub struct Segment {
     pub end: Offset,
     pub first_timestamp: i64,
     pub max_timestamp: i64,
-    /// When its newest records were first uploaded.
+    /// When the segment's newest records were first uploaded. Compaction keeps this time.
     pub uploaded: WallClockMs,
 }
 
-/// An object that lists segments, with their sums.
+/// A reference to a page, an object that lists older segments, with totals over those segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Page {
@@ -108,7 +110,8 @@ impl Manifest {
 }
 
 impl Segment {
-    /// Returns the time by which its records expire: the largest timestamp, if they have any.
+    /// Returns the time from which retention measures the segment's age: its largest timestamp, or
+    /// its upload time if the records have no timestamps.
     pub fn newest_time(&self) -> i64 {
         if self.max_timestamp < 0 {
             self.uploaded.0
@@ -158,7 +161,8 @@ impl Bucket {
         })
     }
 
-    /// Returns the id of a partition's last manifest, which no metadata may point to.
+    /// Returns the id of a partition's newest manifest in the bucket, even if the metadata does not
+    /// refer to it.
     ///
     /// # Errors
     /// `Unavailable` if the store cannot be listed.
@@ -171,7 +175,7 @@ impl Bucket {
             .max())
     }
 
-    /// Returns the manifest of `log`, which is empty if it has none.
+    /// Downloads the manifest of `log`. Returns an empty manifest if `log` has none.
     ///
     /// # Errors
     /// `Missing` or `Corrupt` if the manifest is absent or damaged, and `Unavailable` if the store fails.
@@ -194,7 +198,8 @@ impl Bucket {
         Ok(manifest)
     }
 
-    /// Completes `manifest.log` from the segments, uploads the manifest, and returns that pointer.
+    /// Fills in the end offset and totals of `manifest.log`, uploads the manifest, and returns the
+    /// [`RemoteLog`] to commit to the metadata.
     ///
     /// # Errors
     /// `Unavailable` if the upload fails or cannot be read back. Earlier manifests are unaffected.
@@ -286,8 +291,9 @@ impl Bucket {
             .collect())
     }
 
-    /// Replaces the segments within `removed` by `added`, and uploads the pages that this changes
-    /// under `manifest.log.version`. A segment that begins before `removed` is cut off at its start.
+    /// Replaces the segments within `removed` by `added`, and uploads the changed pages under
+    /// `manifest.log.version`. A segment that begins before `removed` and reaches into it is
+    /// truncated to end where `removed` starts.
     ///
     /// # Errors
     /// A page cannot be read or uploaded. `manifest` may then have lost segments, and must be discarded.
@@ -310,7 +316,8 @@ impl Bucket {
             .max(first);
         let mut list = Vec::new();
         for page in &pages[first..last] {
-            // A page that goes as a whole need not be readable.
+            // Skip the download of a page that is removed entirely, so that it need not be
+            // readable.
             if page.start < removed.start || page.end > removed.end {
                 list.extend(self.get_page(id, *page).await?);
             }

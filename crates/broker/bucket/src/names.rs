@@ -10,15 +10,16 @@ pub const POINTS: &str = "points";
 pub const TAILS: &str = "tails";
 const TIME_BITS: u32 = 44;
 
-/// Returns the number below all versions and points of `owner_epoch`.
+/// Returns the lower bound of all manifest versions and restore point numbers in `owner_epoch`.
 pub fn owner_epoch_start(owner_epoch: u64) -> u64 {
     owner_epoch.saturating_mul(1 << TIME_BITS)
 }
 
-/// Returns a version or point number above `last`. The time also keeps it above those that restored
-/// controllers have forgotten.
+/// Returns a manifest version or restore point number above `last`. The number includes the time,
+/// which also keeps it above numbers that controllers restored from old disks have forgotten.
 pub fn next_number(last: u64, owner_epoch: u64, now: WallClockMs) -> u64 {
-    // Leave room to count on, whatever the clock says.
+    // Cap the time at half of its range, so that numbers can keep growing within the owner epoch
+    // even if the clock is far ahead.
     let time = now.0.clamp(1, 1 << (TIME_BITS - 1)).unsigned_abs();
     owner_epoch_start(owner_epoch)
         .saturating_add(time)

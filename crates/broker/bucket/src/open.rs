@@ -29,7 +29,7 @@ use crate::{
     store::{BucketError, ObjectSizes, Store},
 };
 
-/// A request gets this long, and a second more for each `SLOWEST_BYTES_PER_SECOND`.
+/// The base timeout of a request. One second is added for every `SLOWEST_BYTES_PER_SECOND` bytes.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const SLOWEST_BYTES_PER_SECOND: u64 = 256 << 10;
 /// The time for a listing, for many deletions, and for a download of unknown size.
@@ -37,7 +37,8 @@ const BULK_TIMEOUT: Duration = Duration::from_secs(300);
 /// The largest download. A batch can be this large.
 const DOWNLOAD_BYTES_MAX: u64 = 1 << 31;
 
-/// Returns the threads that use the bucket, so that its checksums and signatures delay no client.
+/// Returns the separate runtime for bucket I/O, which keeps checksums and request signatures off
+/// the threads that serve clients.
 pub fn runtime() -> &'static Handle {
     static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
         let mut builder = Builder::new_multi_thread();
@@ -55,13 +56,13 @@ pub fn runtime() -> &'static Handle {
 
 struct Objects {
     store: Box<dyn ObjectStore>,
-    /// Removed from error messages, because a server may repeat them.
+    /// The credentials to remove from error messages, in which a server may repeat them.
     secrets: Vec<String>,
     /// The directory of a `file:` bucket.
     directory: Option<String>,
 }
 
-/// Why the client of a bucket cannot be created. It holds no secret.
+/// Why the client of a bucket cannot be created. The error never contains a credential.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     #[error("the options must have the form key=value,key=value")]
@@ -125,8 +126,8 @@ pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, OpenError> {
     }
 }
 
-/// Checks a setting that becomes part of a URL, which errors show. object_store 0.14 can panic on a
-/// malformed one.
+/// Validates an endpoint or region setting. Error messages show these values, so they must hold no
+/// credentials, and object_store 0.14 can panic on a malformed value.
 fn check_address(key: &str, value: &str) -> Result<(), OpenError> {
     let lowercase = key.to_ascii_lowercase();
     let prefixes = ["aws_", "azure_storage_", "azure_"];
@@ -173,7 +174,7 @@ fn build(url: &str, options: &[(&str, &str)]) -> Result<Box<dyn ObjectStore>, Bo
     if rest.contains(['@', '?']) {
         return Err("the URL must not hold credentials or a query: use the options".into());
     }
-    // Callers retry for as long as it takes.
+    // Retry only briefly here, because the callers repeat a failed operation until it succeeds.
     let retry = RetryConfig {
         max_retries: 2,
         retry_timeout: TIMEOUT,
@@ -219,8 +220,8 @@ fn build(url: &str, options: &[(&str, &str)]) -> Result<Box<dyn ObjectStore>, Bo
     })
 }
 
-/// Returns whether an option, or an environment variable with this prefix, sets `allow_http`. Fails on
-/// any other option of the crate's HTTP client, which [`Http`] replaces.
+/// Returns whether an option, or an environment variable with this prefix, sets `allow_http`. Fails
+/// on any other option of `object_store`'s HTTP client, because [`Http`] replaces that client.
 fn sets_allow_http(
     options: &[(&str, &str)],
     prefix: &str,
@@ -278,7 +279,8 @@ impl Objects {
     }
 }
 
-/// Creates a directory and its parents durably. `object_store` syncs only those that it creates.
+/// Creates a directory and its parents durably. `object_store` syncs only the directories that it
+/// creates itself.
 fn create_durably(directory: &std::path::Path) -> io::Result<()> {
     let missing = directory
         .ancestors()
@@ -289,7 +291,7 @@ fn create_durably(directory: &std::path::Path) -> io::Result<()> {
     changed.try_for_each(|parent| fs::File::open(parent)?.sync_all())
 }
 
-/// Creates a directory, and closes it to all but its owner and group, like the controller's store.
+/// Creates a directory, and removes all permissions for users other than its owner and group.
 fn close_to_others(directory: &str) -> io::Result<()> {
     const OTHERS: u32 = 0o007;
     static WARNING: Once = Once::new();
@@ -327,7 +329,8 @@ impl Store for Objects {
             PutMode::Overwrite
         };
         let put = async {
-            // A restore point holds the SCRAM keys and the passwords of mirrors.
+            // Restrict access to the directory, because a restore point holds the SCRAM keys and
+            // the passwords of mirrors.
             if let Some(directory) = self.directory.as_ref().filter(|_| name.starts_with(POINTS)) {
                 let points = format!("{directory}/{POINTS}");
                 let closed = tokio::task::spawn_blocking(move || close_to_others(&points)).await?;

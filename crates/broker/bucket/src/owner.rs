@@ -1,4 +1,4 @@
-//! Which cluster may write to the bucket.
+//! Ownership records, which decide which cluster may write to the bucket.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,8 @@ use crate::{
     store::BucketError,
 };
 
-/// A cluster's claim to the bucket. The claim with the highest era gives the right to write.
+/// A cluster's ownership record in the bucket. The record with the highest owner epoch gives the
+/// right to write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Owner {
@@ -21,18 +22,19 @@ pub struct Owner {
     #[serde(rename = "era")]
     pub owner_epoch: u64,
     pub cluster_id: String,
-    /// Tells a restored cluster from its original, which has the same cluster id.
+    /// Distinguishes a restored cluster from its original, which has the same cluster id.
     pub formation_id: Uuid,
-    /// Tells two buckets apart that one cluster has claimed.
+    /// A random id that distinguishes two buckets owned by the same cluster.
     pub claim_id: Uuid,
 }
 
 impl Bucket {
-    /// Returns the owner of the latest era, or `None` if the bucket is unused.
+    /// Returns the ownership record with the highest owner epoch, or `None` if the bucket is
+    /// unused.
     ///
     /// # Errors
-    /// `Corrupt` if the latest claim is damaged, `Missing` if it is listed but absent, and `Unavailable` if
-    /// the store fails.
+    /// `Corrupt` if that record is damaged, `Missing` if it is listed but absent, and `Unavailable`
+    /// if the store fails.
     pub async fn owner(&self) -> Result<Option<Owner>, BucketError> {
         let owner_epoch = |name: &String| name.rsplit('/').next()?.parse().ok();
         match self
@@ -50,25 +52,27 @@ impl Bucket {
         }
     }
 
-    /// Claims an era unless it is taken, and returns the owner afterwards.
+    /// Writes an ownership record unless its owner epoch is taken, and returns the bucket's owner
+    /// afterwards.
     ///
     /// # Errors
-    /// The claim cannot be written, or the owner cannot be read afterwards. The claim may have taken effect
-    /// nevertheless. An era that is taken is not an error.
+    /// Fails if the record cannot be written, or the owner cannot be read afterwards. The write may
+    /// still have taken effect. An owner epoch that is taken is not an error.
     pub async fn claim(&self, owner: &Owner) -> Result<Option<Owner>, BucketError> {
         let body = vec![encode(BUCKET_OWNER, owner)];
         match self
             .put_unconfirmed(&names::owner(owner.owner_epoch), body, true)
             .await
         {
-            // object_store 0.14 reports this also if it has repeated our own successful put.
+            // Read the owner after `Exists` too: object_store 0.14 also returns that error if it
+            // retried our own successful put.
             Ok(()) | Err(BucketError::Exists(_)) => self.owner().await,
             Err(error) => Err(error),
         }
     }
 
-    /// Lists the owner's heartbeats, oldest first: in `unique` the incarnation of the broker that wrote
-    /// one, and how far its metadata was.
+    /// Lists the owner's heartbeats, oldest first. Each has an id, whose `unique` field is the
+    /// incarnation of the broker that wrote it, and that broker's position in the metadata log.
     ///
     /// # Errors
     /// `Unavailable` if the store cannot be listed.
@@ -96,7 +100,8 @@ impl Bucket {
         self.delete(&Vec::from_iter(old.iter().map(name))).await
     }
 
-    /// Tests whether the store refuses to create an object that exists. A claim depends on that.
+    /// Tests whether the store supports conditional writes, which ownership records depend on:
+    /// creating an object that exists must fail.
     pub async fn honors_conditions(&self) -> Result<bool, BucketError> {
         let name = format!("probes/{}", self.store.new_id().simple());
         self.put(&name, vec![Bytes::from_static(b"first")]).await?;

@@ -20,19 +20,22 @@ pub struct Point {
     pub id: PointId,
     /// The metadata, without its remote logs.
     pub image: Image,
-    /// A partition that is in none of them is empty.
+    /// The partitions' records, grouped by the broker that led them. A partition that is in no part
+    /// is empty.
     pub parts: Vec<Part>,
-    /// The partitions that are as of an earlier point.
+    /// The partitions that could not be backed up in this round, and keep their state from an
+    /// earlier restore point.
     pub missing: Vec<PartitionId>,
-    /// The topics that must erase records sooner than points expire.
+    /// The topics whose retention or compaction lag requires records to be erased sooner than
+    /// restore points expire.
     pub erasure_conflicts: Vec<String>,
 }
 
-/// The partitions that one broker led.
+/// The part of a restore point that one broker uploaded: the partitions that it led.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Part {
-    /// Oldest first.
+    /// The tail objects, oldest first, which hold the records after each partition's remote log.
     pub tails: Vec<DataRef>,
     pub partitions: Vec<PartitionPoint>,
 }
@@ -47,7 +50,7 @@ pub struct PartitionPoint {
     pub end: Offset,
     /// Compaction may have removed records below this offset.
     pub touched: Offset,
-    /// The position in [`Part::tails`] from which the chunks of this partition count.
+    /// The index in [`Part::tails`] of the first object whose chunks are valid for this partition.
     pub first_tail: usize,
 }
 

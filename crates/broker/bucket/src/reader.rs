@@ -1,6 +1,7 @@
 //! Reads a remote log for clients, through the cache.
 //!
-//! A future of this module may be dropped at any time. Its downloads go on, and a later call finds them.
+//! Any future of this module may be dropped at any time. Its downloads continue, and a later call
+//! finds them in the cache.
 
 use std::{ops::Range, sync::Arc};
 
@@ -20,10 +21,11 @@ use crate::{
     store::BucketError,
 };
 
-/// How many chunks are kept ahead of a client that reads in sequence, and how many one request adds.
+/// How many chunks are read ahead for a client that reads sequentially, and the most chunks that
+/// one read-ahead request downloads.
 const AHEAD_CHUNKS: usize = 8;
 
-/// Batches from the bucket. Those that end after `end` are void.
+/// A chunk of batches from the bucket. Readers must ignore the batches that end after `end`.
 #[derive(Clone, Debug)]
 pub struct RemoteChunk {
     pub batches: Bytes,
@@ -106,8 +108,9 @@ impl Bucket {
         Ok(None)
     }
 
-    /// Returns the largest timestamp of the segments that lie wholly in `log`, and the end of the one
-    /// that its start cuts, or else its start.
+    /// Returns the largest timestamp of the segments that lie entirely in `log`, and the offset at
+    /// which those segments begin. The caller must scan the records between the log start offset
+    /// and that offset itself.
     ///
     /// # Errors
     /// `Missing` or `Corrupt` if the manifest or a page is absent or damaged, and `Unavailable` if the store
@@ -221,9 +224,11 @@ impl Bucket {
             let alone = self.load_chunk(segment, *chunk);
             let load = async move {
                 match download.await {
-                    // A slice would keep the whole run in memory.
+                    // Copy the chunk, because a slice would keep all chunks of the request in
+                    // memory.
                     Some(run) => Ok((Bytes::copy_from_slice(&run[at]), run[at].len())),
-                    // Damage must fail only its own offsets.
+                    // The combined download failed, so download this chunk alone. A damaged chunk
+                    // must fail only reads of its own offsets.
                     None => alone.await,
                 }
             };
@@ -292,7 +297,8 @@ impl Bucket {
         })
     }
 
-    // The loads are not `async fn`s, which every calling crate would compile again (ADR 38).
+    // The `load_*` functions return boxed futures, because every calling crate would compile an
+    // `async fn` again (ADR 38).
     fn load_manifest(
         &self,
         id: PartitionId,
@@ -334,7 +340,8 @@ impl Bucket {
         Box::pin(async move {
             let name = names::segment(chunk.partition, segment.data.id);
             let mut bytes = bucket.get_chunks(&name, &[chunk]).await?.remove(0);
-            // A small body is a slice of its connection's much larger buffer.
+            // Copy a small chunk, because it is a slice of the connection's much larger buffer and
+            // would keep that buffer in memory.
             if bytes.len() < CHUNK_BYTES / 4 {
                 bytes = Bytes::copy_from_slice(&bytes);
             }

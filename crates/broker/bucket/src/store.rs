@@ -50,19 +50,20 @@ pub trait Store: Debug + Send + Sync + 'static {
         must_be_new: bool,
     ) -> Result<(), BucketError>;
 
-    /// May return fewer bytes than `range` has.
+    /// Downloads an object, or the byte `range` of it. May return fewer bytes than `range` covers.
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError>;
 
     /// Returns all objects below a directory.
     async fn list(&self, directory: &str) -> Result<ObjectSizes, BucketError>;
 
-    /// Returns the full names of the directories directly below one.
+    /// Returns the full names of the directories directly below `directory`.
     async fn list_directories(&self, directory: &str) -> Result<Vec<String>, BucketError>;
 
-    /// Ignores objects that do not exist.
+    /// Deletes the objects, ignoring those that do not exist.
     async fn delete(&self, names: &[String]) -> Result<(), BucketError>;
 
-    /// Runs a download to its end, even if the request that began it has left.
+    /// Runs a download in the background, so that it completes even if the request that started it
+    /// is dropped.
     fn spawn(&self, task: BoxFuture<'static, ()>);
 
     fn new_id(&self) -> Uuid {

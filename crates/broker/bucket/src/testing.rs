@@ -31,7 +31,8 @@ pub struct Contents {
 
 type Spawn = dyn Fn(BoxFuture<'static, ()>) + Send + Sync;
 
-/// Its ids count up, so a test repeats exactly. Clones share the contents.
+/// An in-memory object store. Its ids are sequential, so tests are deterministic. Clones share the
+/// contents.
 #[derive(Clone)]
 pub struct MemoryStore {
     pub contents: Arc<Mutex<Contents>>,

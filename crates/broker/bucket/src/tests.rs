@@ -148,7 +148,7 @@ async fn a_write_that_the_store_drops_is_not_confirmed() {
 }
 
 #[tokio::test]
-async fn every_damaged_byte_and_every_gap_is_an_error_that_names_its_place() {
+async fn every_damaged_byte_and_every_gap_gives_an_error_that_names_the_object_or_offset() {
     let (store, bucket, tenant) = rig(1 << 20);
     let segments = vec![
         segment(&bucket, 0..2).await.unwrap(),
@@ -183,7 +183,7 @@ async fn every_damaged_byte_and_every_gap_is_an_error_that_names_its_place() {
 }
 
 #[tokio::test]
-async fn of_two_claims_the_first_wins() {
+async fn the_first_of_two_ownership_records_for_an_owner_epoch_wins() {
     let (_, bucket, _) = rig(1 << 20);
     let owner = |owner_epoch, id| Owner {
         owner_epoch,
@@ -197,7 +197,7 @@ async fn of_two_claims_the_first_wins() {
 }
 
 #[test]
-fn numbers_rise_whatever_the_clock_says() {
+fn version_numbers_increase_whatever_the_clock_says() {
     let far = names::next_number(0, 0, WallClockMs(i64::MAX));
     assert_eq!(names::next_number(far, 0, WallClockMs(-1)), far + 1);
     assert!(names::next_number(0, 1, WallClockMs(0)) > far + 1);
