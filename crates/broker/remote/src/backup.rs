@@ -1,4 +1,6 @@
-//! The rounds of the continuous backup, which the first broker runs (ADR 49).
+//! The continuous backup (ADR 49). One broker runs a round per backup interval: it takes a
+//! consistent cut of all partitions, has their leaders upload the records below it, and publishes a
+//! restore point.
 
 pub(crate) mod member;
 pub(crate) mod protocol;
@@ -28,7 +30,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long the brokers of a restored cluster get to start.
 const BROKERS_START_MS: u64 = 30_000;
-/// A leader change spoils a cut, and the next one usually works.
+/// How often a round tries to get a complete restore point. A leader change leaves a consistent cut
+/// incomplete, and the next attempt usually works.
 const ATTEMPTS: usize = 3;
 
 /// What the broker that runs the rounds remembers between them.
@@ -44,7 +47,8 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
     let Some(interval_ms) = cx.config.backup_interval_ms else {
         return;
     };
-    let (mut rounds, started) = (None, cx.broker.clock().now());
+    let mut rounds = None;
+    let started = cx.broker.clock().now();
     loop {
         let began = cx.broker.clock().now();
         member.drop_abandoned_cut(began);
@@ -73,10 +77,11 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
     }
 }
 
-/// Fails if a broker takes no part in rounds. If it is the first, there are none that could fail.
+/// Fails if a live broker has no backup interval. If that broker is the one that should run the
+/// backup rounds, no round would ever run to report the problem.
 fn check_intervals(image: &Image) -> Result<(), RemoteError> {
     let is_live = |id: BrokerId| image.live_brokers().any(|broker| broker.broker_id == id);
-    // A broker registers its retention only if it has an interval.
+    // A broker includes the backup retention in its registration only if it has a backup interval.
     let mut files = image.broker_files();
     match files.find(|(id, file)| !file.contains_key(BACKUP_RETENTION_MS) && is_live(*id)) {
         Some((id, _)) => Err(RemoteError::Refused(format!(
@@ -86,7 +91,8 @@ fn check_intervals(image: &Image) -> Result<(), RemoteError> {
     }
 }
 
-/// Fails if a restore cannot end, and so holds up the rounds.
+/// Fails if a cluster restore cannot finish because a partition has no live replica. No backup is
+/// made until the restore has finished.
 pub(crate) fn check_restore(image: &Image) -> Result<(), RemoteError> {
     if image.restored.is_none() {
         return Ok(());
@@ -120,7 +126,8 @@ fn is_restored_in_place((id, record): &(PartitionId, &PartitionRecord)) -> bool 
 impl<'a> Rounds<'a> {
     async fn resume(cx: &'a Context, member: &'a Member) -> Result<Rounds<'a>, RemoteError> {
         let points = cx.bucket.points().await?;
-        // The points of earlier eras may be from a future that this cluster has not had.
+        // Ignore the restore points of earlier owner epochs: the original cluster may have written
+        // them after the point from which this cluster was restored.
         let floor = names::owner_epoch_start(cx.owner_epoch().unwrap_or(0));
         let own = Vec::from_iter(points.iter().copied().filter(|point| point.number > floor));
         let last =
@@ -166,7 +173,8 @@ impl<'a> Rounds<'a> {
         }
         let point = attempt?;
         if let Err(error) = self.cx.bucket.put_point(&point).await {
-            // It may be stored all the same, and then lets the collector delete what is older.
+            // Remember the point although the upload failed: it may have been stored anyway, and
+            // the collector may then delete objects that only older points need.
             self.previous = Some(point);
             return Err(error.into());
         }
@@ -201,7 +209,8 @@ impl<'a> Rounds<'a> {
         });
         let brokers = Vec::from_iter(point.image.live_brokers().map(|broker| broker.broker_id));
         self.previous = Some(point);
-        // A broker that misses this shows an older point until the next round.
+        // Ignore failures: a broker that misses this call only reports an older restore point until
+        // the next round.
         drop(
             self.call_all(&brokers, Call::Published(self.status), STEP_TIMEOUT)
                 .await,
@@ -209,7 +218,8 @@ impl<'a> Rounds<'a> {
         result
     }
 
-    /// Takes a cut, and has the brokers upload it.
+    /// Takes a consistent cut of all partitions, has their leaders upload the records below it, and
+    /// returns the restore point.
     async fn take_point(&mut self, owner_epoch: u64) -> Result<Point, RemoteError> {
         let cx = self.cx;
         let time = self.cx.broker.time().timestamp;
@@ -227,7 +237,8 @@ impl<'a> Rounds<'a> {
                 "another broker runs the rounds".to_owned(),
             ));
         }
-        // A topic that is still being restored by itself would make every point incomplete.
+        // Leave out single topics that are still being restored, because they would make every
+        // restore point incomplete.
         let copies = image
             .partitions()
             .filter(|(_, record)| record.restoring().is_some());
@@ -272,8 +283,8 @@ impl<'a> Rounds<'a> {
         })
     }
 
-    /// Takes over the last point if another broker has published it meanwhile. The objects of earlier
-    /// ones may be gone.
+    /// Loads the newest restore point into `previous` if another broker has published it meanwhile.
+    /// The objects of older points may have been deleted.
     async fn catch_up(&mut self) -> Result<(), RemoteError> {
         let bucket = &self.cx.bucket;
         let floor = names::owner_epoch_start(self.cx.owner_epoch().unwrap_or(0));
@@ -329,8 +340,8 @@ impl<'a> Rounds<'a> {
     }
 }
 
-/// Returns the brokers that a round asks. A demoted one may be unreachable, and has nothing to add
-/// unless it still leads.
+/// Returns the brokers that take part in a backup round. A demoted broker is left out unless it
+/// still leads a partition, because it may be unreachable.
 fn participants(image: &Image) -> Vec<BrokerId> {
     let needed = image.live_brokers().filter(|broker| {
         broker.demotion().is_none() || image.partitions_led_by(broker.broker_id).next().is_some()
@@ -338,8 +349,9 @@ fn participants(image: &Image) -> Vec<BrokerId> {
     needed.map(|broker| broker.broker_id).collect()
 }
 
-/// Keeps what the leaders in `image`, which is newer than the cut, have reported. Also returns the
-/// partitions whose state at the cut is unknown.
+/// Keeps the reported partitions whose leader and leader epoch are unchanged in `image`, which is
+/// newer than the consistent cut. Also returns the partitions whose state at the consistent cut is
+/// unknown.
 fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<PartitionId>) {
     let mut parts = Vec::new();
     let mut known = BTreeSet::new();
@@ -358,7 +370,8 @@ fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<Par
             .retain(|partition| partition.end > Offset::ZERO || partition.remote.version > 0);
         parts.push(part);
     }
-    // The first leader of a partition has no records before it has opened the log.
+    // A new partition counts as empty, not as missing, if its first leader has not opened the log
+    // yet.
     let is_new = |id: &PartitionId, record: &PartitionRecord| {
         record.leader_epoch() == LeaderEpoch::ZERO
             && record
@@ -373,8 +386,8 @@ fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<Par
     (parts, missing.map(|(id, _)| id).collect())
 }
 
-/// Returns false if a partition lacks records of its mirror's cut, which a restored standby needs
-/// (guarantee `consistent-mirror`).
+/// Returns false if a mirrored partition lacks records below its mirror's consistent cut, which a
+/// restored mirror needs for a promotion (guarantee `consistent-mirror`).
 fn reaches_mirror_cut(image: &Image, partition: &PartitionPoint) -> bool {
     let topic = image.mirrored.get(&partition.id.topic_id);
     let has_cut = topic.is_some_and(|topic| image.mirror_cut(&topic.mirror).time.is_some());
@@ -384,6 +397,8 @@ fn reaches_mirror_cut(image: &Image, partition: &PartitionPoint) -> bool {
             .is_none_or(|bounds| bounds.end <= partition.end)
 }
 
+/// Returns the topics whose retention or compaction lag requires records to be erased sooner than
+/// restore points expire.
 fn erasure_conflicts(cx: &Context, image: &Image) -> Vec<String> {
     let current = cx.broker.image();
     let interval_ms = cx.config.backup_interval_ms.unwrap_or(0);

@@ -1,10 +1,11 @@
 //! Deletes the objects that no restore point and no reader needs (ADR 48).
 //!
 //! # Invariants
-//! * It judges by a *basis*: the oldest point that is kept or, without backups, the metadata of its
-//!   previous run. An object that is older than the basis and not part of it is part of nothing later.
-//! * The objects of a topic that the basis does not know stay, unless it shows the topic's deletion
-//!   (guarantee `no-unrequested-deletion`), or a takeover has abandoned them.
+//! * The collector compares objects with a *basis*: the oldest restore point that is kept or,
+//!   without backups, the metadata at its previous run. An object that is older than the basis and
+//!   not referenced by it is not referenced by anything newer either.
+//! * The objects of a topic that the basis does not know are kept, unless the basis records the
+//!   topic's deletion (guarantee `no-unrequested-deletion`), or a takeover has abandoned them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,9 +27,10 @@ const POINTS_ARE_LEFT: &str = "expired records stay in the bucket, because it ha
 #[derive(Default)]
 struct Collector {
     previous_image: Option<Arc<Image>>,
-    /// The version and start of each remote log as of which its objects were last deleted.
+    /// The version and start offset that each remote log had when its unneeded objects were last
+    /// deleted.
     swept: BTreeMap<PartitionId, (u64, Offset)>,
-    /// The era before which no abandoned log is left.
+    /// The abandoned remote logs of all owner epochs below this value have been deleted.
     swept_owner_epoch: u64,
 }
 
@@ -43,7 +45,8 @@ pub(crate) async fn run(cx: &Context) {
                 .partitions()
                 .any(|(_, record)| record.restoring().is_some())
         };
-        // The points after the restored one may be the only ones with some records.
+        // Delete nothing while retention is on hold after a restore: some records may exist only in
+        // the restore points after the restored point.
         let is_held = cx.broker.holds_retention();
         if !cx.is_in_charge(&image) || is_held || is_restoring() {
             collector = Collector::default();
@@ -97,7 +100,8 @@ impl Collector {
         self.sweep_logs(cx, owner_epoch, &basis.image, logs).await
     }
 
-    /// Goes on after an error in one partition, and returns the last.
+    /// Deletes the unneeded objects of deleted topics and of the remote `logs`. Continues after an
+    /// error in one partition, and returns the last error.
     async fn sweep_logs(
         &mut self,
         cx: &Context,
@@ -125,7 +129,8 @@ impl Collector {
             }
             let attempt = async {
                 let mut needed = cx.bucket.objects_of(id, &log).await?;
-                // Restored controllers may have gone back to a version before the basis.
+                // Also keep the objects of the current remote log: controllers that were restored
+                // from old disks may have gone back to a version before the basis.
                 if let Some(own) = current
                     .remote_log(id)
                     .filter(|own| own.version != log.version || own.start < log.start)
@@ -149,7 +154,8 @@ impl Collector {
     }
 }
 
-/// Deletes what earlier eras uploaded of the partitions that had no remote log at the restored point.
+/// Deletes what earlier owners of the bucket uploaded for the partitions that had no remote log at
+/// the restored point.
 async fn sweep_abandoned(
     cx: &Context,
     owner_epoch: u64,
@@ -170,8 +176,9 @@ async fn sweep_abandoned(
     Ok(cx.bucket.delete(&listed).await?)
 }
 
-/// Returns the newest complete point that has reached the retention. One of an earlier era does not
-/// qualify, because the cluster may descend from an older one.
+/// Returns the oldest restore point to keep: the newest complete point that is at least
+/// `retention_ms` old. A point of an earlier owner epoch does not qualify, because this cluster may
+/// have been restored from an older point.
 fn oldest_to_keep(
     points: &[PointId],
     owner_epoch: u64,
@@ -183,7 +190,8 @@ fn oldest_to_keep(
     let own = points
         .iter()
         .filter(|point| point.number > names::owner_epoch_start(owner_epoch));
-    // A point from a clock that was behind must not make those before it expire.
+    // Stop at the first point that has not expired, so that a later point whose clock was behind
+    // cannot make it expire.
     let expired = own.take_while(|point| point.time.0 <= cutoff || point.time > now);
     expired
         .filter(|point| point.is_complete && point.time <= now)
@@ -213,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_point_from_a_wrong_clock_makes_no_other_expire() {
+    fn a_restore_point_with_a_wrong_time_does_not_expire_other_points() {
         let time = TimeBounds::from(WallClockMs(1_000));
         let oldest = |times: &[i64]| {
             let point = |(number, &time)| PointId {

@@ -1,4 +1,4 @@
-//! What the tasks of one broker share.
+//! The state that the tiering, backup and restore tasks of one broker share, and their error type.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -30,7 +30,7 @@ pub enum RemoteError {
     Local(#[from] ReadError),
     #[error(transparent)]
     Command(#[from] CommandError),
-    /// A leadership or the metadata changed meanwhile. It is no fault, and the next attempt may work.
+    /// A leader or the metadata changed during the operation. A retry may succeed.
     #[error("{0}")]
     Interrupted(String),
     #[error(transparent)]
@@ -39,13 +39,14 @@ pub enum RemoteError {
     Change(#[from] ChangeRemoteError),
     #[error("the broker is stopping")]
     Stopping,
-    /// A broker did not take its part in a backup round. It has sent the reason, or no response.
+    /// A broker failed its part in a backup round. `reason` is its error, or says that it did not
+    /// respond.
     #[error("broker {broker}: {reason}")]
     Member {
         broker: BrokerId,
         reason: ottla_rpc::convert::PeerFailure,
     },
-    /// It needs an operator.
+    /// Retrying will not help until an operator intervenes.
     #[error("{0}")]
     Refused(String),
 }
@@ -64,7 +65,7 @@ impl RemoteError {
     }
 }
 
-/// The other brokers, and this one's transaction coordinator.
+/// Access to the other brokers, and to this broker's transaction coordinator.
 pub trait Peers: Send + Sync + 'static {
     /// Delivers a call to [`crate::Remote::serve`] on another broker. `None` if that fails.
     fn call(&self, broker: BrokerId, call: BackupCall) -> BoxFuture<'static, Option<BackupReply>>;
@@ -73,22 +74,26 @@ pub trait Peers: Send + Sync + 'static {
     fn pause_transactions(&self, deadline: Instant) -> BoxFuture<'_, Box<dyn Send>>;
 }
 
-/// What the last backup round has found.
+/// The result of the last backup round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BackupStatus {
     /// The time of the newest complete restore point, if this broker knows of one.
     pub newest: Option<WallClockMs>,
+    /// The number of partitions that the last restore point lacks.
     pub incomplete_partitions: usize,
+    /// The number of topics that must erase records sooner than restore points expire.
     pub erasure_conflicts: usize,
 }
 
 #[derive(Default)]
 pub(crate) struct State {
-    /// This cluster's claim, if the last check has found it in the bucket.
+    /// This cluster's ownership record, if the last check found it in the bucket.
     pub(crate) owner: Option<Owner>,
     pub(crate) has_owned: bool,
-    /// Whether no other cluster with the same claim is known to run, and whether one was there first.
+    /// Whether the heartbeats show that no other cluster runs with the same ownership record.
     pub(crate) is_alone: bool,
+    /// Whether another cluster with the same ownership record was running first. This cluster then
+    /// counts as running on copies of its disks.
     pub(crate) is_copy: bool,
     pub(crate) backup: BackupStatus,
     /// When this broker last heard of a new complete point, or else when it started.
@@ -98,7 +103,7 @@ pub(crate) struct State {
     logged: BTreeMap<&'static str, MonotonicMs>,
 }
 
-/// How the attempts at one kind of work have ended lately.
+/// The recent results of one kind of background work, such as uploads.
 #[derive(Clone, Default)]
 pub(crate) struct Attempts {
     pub(crate) problem: Option<String>,
@@ -111,7 +116,8 @@ impl Attempts {
         self.problem.is_none() && self.interruptions == 0
     }
 
-    /// An interruption is a problem only if it keeps happening.
+    /// Records the result of an attempt. A transient error becomes a problem only if it keeps
+    /// happening.
     pub(crate) fn record(&mut self, result: Result<(), RemoteError>) {
         match result {
             Ok(()) => *self = Attempts::default(),
@@ -134,9 +140,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Returns the era in which this cluster owns the bucket; `None` if it does not, or that is unknown.
+    /// Returns the owner epoch in which this cluster owns the bucket. `None` if the cluster does
+    /// not own the bucket, or has not checked yet.
     pub(crate) fn owner_epoch(&self) -> Option<u64> {
-        let (claim_id, state) = (self.broker.image().bucket?, self.state.lock());
+        let claim_id = self.broker.image().bucket?;
+        let state = self.state.lock();
         let owner = state
             .owner
             .as_ref()
@@ -146,8 +154,8 @@ impl Context {
             .map(|owner| owner.owner_epoch)
     }
 
-    /// Returns the longest retention of any broker, so that one broker's file does not decide
-    /// (guarantee `no-early-expiry`).
+    /// Returns the longest backup retention that any broker has configured, so that one
+    /// misconfigured broker cannot expire restore points early (guarantee `no-early-expiry`).
     pub(crate) fn backup_retention_ms(&self) -> u64 {
         let image = self.broker.image();
         let files = image.broker_files();
@@ -163,7 +171,7 @@ impl Context {
         self.broker.clock().sleep(Duration::from_millis(ms)).await;
     }
 
-    /// Returns whether this broker runs the rounds and deletes objects.
+    /// Returns whether this broker is the one that runs the backup rounds and deletes objects.
     pub(crate) fn is_in_charge(&self, image: &Image) -> bool {
         self.owner_epoch().is_some()
             && self.broker.runs_cluster_jobs(image)
@@ -190,7 +198,8 @@ impl Context {
 
     /// Records the result of a task's attempt, for the log and the health check.
     pub(crate) fn conclude(&self, task: &'static str, result: Result<(), RemoteError>) {
-        let (now, mut state) = (self.broker.clock().now(), self.state.lock());
+        let now = self.broker.clock().now();
+        let mut state = self.state.lock();
         let State { tasks, logged, .. } = &mut *state;
         let attempts = tasks.entry(task).or_default();
         attempts.record(result);
@@ -214,7 +223,7 @@ pub(crate) fn owner_of(image: &Image, topic_id: TopicId) -> Tenant {
     Tenant::named(image.topics.get(&topic_id).map_or("", |topic| &topic.owner))
 }
 
-/// Returns whether the cluster was restored without claiming the bucket.
+/// Returns whether the cluster was restored in read-only mode, without taking over the bucket.
 pub(crate) fn is_read_only_restore(image: &Image) -> bool {
     image
         .restored

@@ -7,7 +7,8 @@
 //! * Only the cluster that owns the bucket writes to it.
 //! * No producer waits for the bucket, except after an unclean election or a quorum recovery
 //!   (guarantee `upload-before-delete`).
-//! * An object is deleted only if the oldest restore point, and so every later one, can do without it.
+//! * An object is deleted only if the oldest restore point, and therefore every later restore
+//!   point, does not need it.
 //!
 //! Start with [`Remote`], then `tiering.rs` and `backup.rs`.
 

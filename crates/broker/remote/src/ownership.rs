@@ -1,4 +1,4 @@
-//! Claims the bucket, and notices when another cluster has taken it over.
+//! Makes this cluster the owner of the bucket, and notices when another cluster has taken it over.
 
 mod heartbeats;
 
@@ -14,7 +14,7 @@ use crate::context::{Context, RemoteError, is_read_only_restore};
 use heartbeats::{Heartbeats, Verdict};
 
 const INTERVAL_MS: u64 = 10_000;
-/// The delays between attempts until the first one works.
+/// The delays between ownership checks until the first check succeeds.
 const START_BACKOFF: Backoff =
     Backoff::new(Duration::from_millis(20), Duration::from_millis(1_280));
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,7 +45,8 @@ pub(crate) async fn run(cx: &Context) {
                     "the store ignores conditional writes".to_owned(),
                 ));
             }
-            // A bucket that is full fails the probe, and its owner must still delete objects.
+            // Ignore a failed probe once the cluster owns the bucket: a full bucket fails the
+            // probe, and its owner must still delete objects.
             if cx.broker.image().bucket.is_none() {
                 probe?;
             }
@@ -67,7 +68,8 @@ pub(crate) async fn run(cx: &Context) {
         } else {
             backoff.grow();
         }
-        // The first broker usually claims a new bucket within a moment.
+        // Do not report the first few failures at startup: another broker usually writes the
+        // ownership record of a new bucket within a moment.
         if !is_starting || backoff.failures() > 5 {
             cx.conclude("ownership", result);
         }
@@ -136,9 +138,10 @@ fn is_foreign(image: &Image, owner_epoch: u64, (id, position): &(ObjectId, Posit
         && !image.history.contains(*position, image.index)
 }
 
-/// Fails if the cluster went back to older disks, or has come back from them (guarantee
-/// `consistent-restore`). The other disks may need objects that these know nothing of, so their
-/// heartbeat stays until an operator removes it.
+/// Fails if the bucket has a heartbeat from a diverged history of the metadata, because the
+/// controllers were switched to or from an older copy of their disks (guarantee
+/// `consistent-restore`). The other history may need objects that this history does not know, so
+/// its heartbeat stays until an operator removes it.
 pub(crate) async fn check_history(
     cx: &Context,
     owner_epoch: u64,
@@ -150,7 +153,8 @@ pub(crate) async fn check_history(
             .find(|heartbeat| is_foreign(&cx.broker.image(), owner_epoch, heartbeat))
     };
     if find().is_some() {
-        // Another broker may merely have been ahead.
+        // Catch up with the controller before failing: the heartbeat may only come from a broker
+        // with newer metadata.
         cx.broker.barrier(cx.after(TIMEOUT / 3)).await?;
     }
     find().map_or(Ok(()), |&(id, position)| {
@@ -162,10 +166,12 @@ pub(crate) async fn check_history(
     })
 }
 
-/// Returns the era in which this cluster owns the bucket now.
+/// Reads the bucket's ownership record, and returns the owner epoch in which this cluster owns the
+/// bucket. Writes the record first if this cluster may become the owner.
 ///
 /// # Errors
-/// The bucket does not respond, which changes nothing, or it is not this cluster's.
+/// Fails if the bucket belongs to another cluster. Also fails if the bucket does not respond, which
+/// leaves the known ownership unchanged.
 pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
     if cx.state.lock().is_copy {
         return Err(RemoteError::Refused(IS_COPY.to_owned()));
@@ -218,9 +224,11 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
     })
 }
 
+/// Returns the owner epoch for which this cluster may write an ownership record, if any.
 fn claimable(cx: &Context, image: &Image, owner: Option<&Owner>) -> Option<u64> {
     match owner {
-        // Otherwise the URL is wrong, or the directory is not mounted.
+        // Take a bucket without an owner only if this cluster has never used a bucket. Otherwise
+        // the URL is probably wrong, or the directory is not mounted.
         None => (!image.has_uploads() && !cx.state.lock().has_owned).then_some(0),
         Some(owner) => {
             let is_original = Some(&owner.cluster_id) == image.cluster_id.as_ref();

@@ -1,4 +1,4 @@
-//! Restores a cluster or a topic from a point (ADR 49).
+//! Restores a cluster or a topic from a restore point (ADR 49).
 
 mod choice;
 mod coordinators;

@@ -1,4 +1,5 @@
-//! The entry points: the tasks to run, the calls of other brokers, and the state for operators.
+//! The entry points of tiering and backup: the tasks that a broker runs, the handler for calls from
+//! other brokers, and the status for operators.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +21,8 @@ use crate::{
     tiering::{Tiering, forgotten},
 };
 
-/// The backup is stale after this many intervals without a complete point, and the time for a failover.
+/// The backup counts as stale after this many intervals without a complete restore point, plus
+/// [`STALE_GRACE_MS`] for a failover.
 const STALE_INTERVALS: u64 = 3;
 const STALE_GRACE_MS: u64 = 30_000;
 const RETENTION_IS_HELD: &str = "retention has been off since the restore. Once records and the offsets of idle groups may expire, run \
@@ -38,14 +40,16 @@ struct Inner {
 #[derive(Clone)]
 pub struct Remote(Arc<Inner>);
 
-/// The sums are over the partitions that this broker leads.
+/// One broker's view of the bucket and the backup. The sizes and counts are sums over the
+/// partitions that this broker leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// What needs an operator; empty if the bucket and the backup are known to work.
+    /// Messages about problems that need an operator. Empty if the bucket and the backup are known
+    /// to work.
     pub problems: Vec<String>,
-    /// Whether the cluster was restored without claiming the bucket, and so writes nothing.
+    /// Whether the cluster was restored in read-only mode, and so writes nothing to the bucket.
     pub is_read_only_restore: bool,
-    /// `None` if no interval is set.
+    /// The result of the last backup round. `None` if `ottla.backup.interval.ms` is not set.
     pub backup: Option<BackupStatus>,
     pub size_bytes: u64,
     pub segments: u64,
@@ -78,29 +82,23 @@ impl Remote {
         })))
     }
 
-    /// Returns the tasks to run for as long as the broker does. They can be dropped at any time.
-    /// Those that the configuration does not need end at once.
+    /// Returns the tasks to run for as long as the broker runs. They can be dropped at any time. A
+    /// task that the configuration does not need ends at once.
     pub fn tasks(&self) -> Vec<Task> {
-        let [a, b, c, d, e, f] = std::array::from_fn(|_| Arc::clone(&self.0));
+        let inner = || Arc::clone(&self.0);
+        let ownership = async |inner: Arc<Inner>| ownership::run(&inner.cx).await;
+        let tiering = async |inner: Arc<Inner>| inner.tiering.run(&inner.cx).await;
+        let forgotten = async |inner: Arc<Inner>| forgotten::run(&inner.cx).await;
+        let backup = async |inner: Arc<Inner>| backup::run(&inner.cx, &inner.member).await;
+        let collector = async |inner: Arc<Inner>| collector::run(&inner.cx).await;
+        let restore = async |inner: Arc<Inner>| restore::download::run(&inner.cx).await;
         vec![
-            Task::vital_until_done(
-                "bucket_ownership",
-                async move { ownership::run(&a.cx).await },
-            ),
-            Task::vital("tiering", async move { b.tiering.run(&b.cx).await }),
-            Task::vital(
-                "forgotten_uploads",
-                async move { forgotten::run(&f.cx).await },
-            ),
-            Task::vital_until_done("backup", async move { backup::run(&c.cx, &c.member).await }),
-            Task::vital(
-                "bucket_collector",
-                async move { collector::run(&d.cx).await },
-            ),
-            Task::vital(
-                "restore",
-                async move { restore::download::run(&e.cx).await },
-            ),
+            Task::vital_until_done("bucket_ownership", ownership(inner())),
+            Task::vital("tiering", tiering(inner())),
+            Task::vital("forgotten_uploads", forgotten(inner())),
+            Task::vital_until_done("backup", backup(inner())),
+            Task::vital("bucket_collector", collector(inner())),
+            Task::vital("restore", restore(inner())),
         ]
     }
 
@@ -110,8 +108,8 @@ impl Remote {
         Some(encode_reply(reply))
     }
 
-    /// Creates the topic `target` from `source` in the newest point up to `time` that has all of it, and
-    /// returns that point. Each partition has no leader until its records are downloaded.
+    /// Creates the topic `target` from `source`, as of the newest restore point up to `time` that
+    /// has all its partitions. Each new partition has no leader until its records are downloaded.
     ///
     /// # Errors
     /// There is no such point or topic, `target` cannot be created, or the bucket cannot be read.
@@ -124,7 +122,8 @@ impl Remote {
         restore::topic::begin(&self.0.cx, source, target, time).await
     }
 
-    /// Returns whether tiering has moved records of a partition to the bucket, whatever the metadata says.
+    /// Returns whether the newest manifest in the bucket shows tiered records for a partition, even
+    /// if the metadata does not know of them.
     ///
     /// # Errors
     /// The bucket cannot be read.
@@ -143,11 +142,13 @@ impl Remote {
         backup::check_restore(&self.0.cx.broker.image()).err()
     }
 
-    /// Like [`Remote::status`], but leaves the sums at zero, and so visits no partition.
+    /// Like [`Remote::status`], but cheap: it visits no partition, and leaves the sizes and counts
+    /// at zero.
     pub fn brief_status(&self) -> Status {
         let cx = &self.0.cx;
         let image = self.0.cx.broker.image();
-        let (owner_epoch, state) = (cx.owner_epoch(), cx.state.lock());
+        let owner_epoch = cx.owner_epoch();
+        let state = cx.state.lock();
         let problems = state
             .tasks
             .iter()
@@ -176,7 +177,7 @@ impl Remote {
                 ));
             }
         }
-        // A drill is not meant to last.
+        // Held retention is no problem for a read-only restore, which is temporary.
         if !is_read_only_restore && cx.broker.holds_retention() {
             status.problems.push(RETENTION_IS_HELD.to_owned());
         }
@@ -195,7 +196,8 @@ impl Remote {
         Some(Duration::from_millis(age_ms.try_into().unwrap_or(0)))
     }
 
-    /// Visits all local partitions, without I/O.
+    /// Returns the problems, the backup's state and the sums over the partitions that this broker
+    /// leads. Does no I/O.
     pub fn status(&self) -> Status {
         let cx = &self.0.cx;
         let image = self.0.cx.broker.image();

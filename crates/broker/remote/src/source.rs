@@ -10,7 +10,8 @@ use ottla_types::Offset;
 
 use crate::context::{Context, RemoteError};
 
-/// Returns the remote log with the start that clients see, and so with the offset at which uploads go on.
+/// Returns a partition's remote log, adjusted so that `start` is the log start offset that clients
+/// see, and `end` is the offset at which uploads continue.
 pub(crate) fn remote_log(log: &LedLog) -> RemoteLog {
     let remote = log.remote.unwrap_or_default();
     let start = remote.first_offset(log.local_start);
@@ -21,8 +22,8 @@ pub(crate) fn remote_log(log: &LedLog) -> RemoteLog {
     }
 }
 
-/// Returns whether the bucket may have values whose tombstones this replica has removed. That takes a
-/// change of leader during the first upload of a compacted log (ADR 13).
+/// Returns whether the bucket may have values whose tombstones this replica has already removed.
+/// That can happen only if the leader changes during the first upload of a compacted log (ADR 13).
 pub(crate) fn may_miss_tombstones(log: &LedLog) -> bool {
     let remote = remote_log(log);
     remote.start < remote.end

@@ -1,7 +1,8 @@
 //! Keeps the remote logs of the partitions that this broker leads up to date (ADR 48).
 //!
 //! # Invariant
-//! At most one job per partition runs, and it commits before the next one begins.
+//! At most one job per partition runs at a time, and it commits its change of the remote log before
+//! the next job begins.
 
 mod compaction;
 mod edit;
@@ -29,25 +30,28 @@ use crate::{
 use compaction::Remaining;
 use edit::{Edit, may_be_forgotten};
 
-/// Each holds a segment in memory.
+/// The maximum number of concurrent uploads. Each upload holds a segment in memory.
 const UPLOADS_MAX: usize = 4;
-/// After this many backup intervals, a chunk's worth of records becomes a segment, which ends its tail.
+/// After this many backup intervals without a segment upload, 1 MiB of records is enough for a
+/// segment. That keeps the partition's backup tail short.
 const TAIL_INTERVALS_MAX: u64 = 300;
-/// The objects of a remote log are listed in one of this many maintenance passes.
+/// An audit, which lists a remote log's objects to find lost ones, runs in one of this many
+/// maintenance passes.
 const PASSES_PER_AUDIT: u32 = 12;
 
-/// What is remembered of a partition between its jobs.
+/// What the leader remembers about a partition between its tiering jobs.
 #[derive(Clone, Default)]
 struct Progress {
     leader_epoch: LeaderEpoch,
     is_running: bool,
     /// The size of the local log when `pending_bytes` was measured.
     measured_at: Option<u64>,
-    /// The stable records that are not in a segment.
+    /// The size of the records below the last stable offset that are not in an uploaded segment
+    /// yet.
     pending_bytes: u64,
     uploaded_at: MonotonicMs,
     maintained_at: Option<MonotonicMs>,
-    /// The maintenance passes that have worked in a row.
+    /// The number of consecutive maintenance passes that succeeded.
     passes: u32,
     audits: usize,
     /// The log start offset that the manifest is known to have.
@@ -58,7 +62,8 @@ struct Progress {
 
 pub(crate) struct Tiering {
     pub(crate) uploads: Budget,
-    /// One pass at a time, because each has a key map.
+    /// Allows one remote compaction pass at a time, because each pass needs the memory for a key
+    /// map.
     compactions: Budget,
 }
 
@@ -74,7 +79,8 @@ impl Tiering {
         let mut all = BTreeMap::<PartitionId, Progress>::new();
         let mut jobs = FuturesUnordered::new();
         loop {
-            let (image, now) = (cx.broker.image(), cx.broker.clock().now());
+            let image = cx.broker.image();
+            let now = cx.broker.clock().now();
             let mut logs = cx.broker.led_logs(|_| true);
             logs.retain(|log| log.remote.is_some());
             all.retain(|id, progress| {
@@ -146,7 +152,8 @@ impl Tiering {
     ) -> (PartitionId, Progress) {
         let mut remaining = Remaining::Nothing;
         if current(cx, id).is_ok_and(|(log, _)| progress.needs_maintenance(cx, &log)) {
-            // Without an era, the bucket is not looked at.
+            // A pass skips the bucket while this cluster does not own it, and then counts neither
+            // as an audit nor as a pass.
             let has_owner_epoch = cx.owner_epoch().is_some();
             let audit = (has_owner_epoch && progress.passes.is_multiple_of(PASSES_PER_AUDIT))
                 .then_some(progress.audits);
@@ -158,7 +165,7 @@ impl Tiering {
             progress.passes = result
                 .as_ref()
                 .map_or(0, |()| progress.passes.wrapping_add(has_owner_epoch.into()));
-            // An interrupted pass is repeated at once, but only once.
+            // Repeat a maintenance pass at once after a transient error, but only once.
             let repeats = result.as_ref().is_err_and(RemoteError::is_transient)
                 && progress.maintenance.is_clean();
             progress.maintained_at = (!repeats).then(|| cx.broker.clock().now());
@@ -170,7 +177,8 @@ impl Tiering {
         };
         let result = uploads.await;
         progress.uploads.record(result);
-        // An erasure deadline cannot wait an interval for each key map.
+        // If the key map was full, compact again at once: `max.compaction.lag.ms` does not allow
+        // waiting a whole interval for each pass.
         if remaining == Remaining::Keys {
             progress.maintained_at = None;
         }
@@ -182,7 +190,8 @@ impl Tiering {
         self.uploads.acquire(&tenant, 1).await
     }
 
-    /// Applies retention and compaction, after the audit with this number if there is one.
+    /// Applies retention and compaction to a remote log. If `audit` is set, first checks the log's
+    /// objects; the number selects the segment that is sampled.
     async fn maintain(
         &self,
         cx: &Context,
@@ -194,7 +203,7 @@ impl Tiering {
         let owner_epoch = cx.owner_epoch();
         let mut lost = None;
         if let Some(owner_epoch) = owner_epoch {
-            // This replaces a manifest that is lost or outdated.
+            // Beginning an edit also replaces a manifest that is lost or outdated.
             let mut edit = Edit::begin(cx, owner_epoch, &log).await?;
             if let Some(turn) = audit {
                 lost = edit.audit(turn).await?;
@@ -299,7 +308,7 @@ impl Tiering {
         edit.commit().await?;
         progress.measured_at = None;
         progress.uploaded_at = cx.broker.clock().now();
-        // Maintenance must get its turn even if the uploads never catch up.
+        // Stop uploading if maintenance is due, so that it runs even if the uploads never catch up.
         Ok(was_full && !progress.needs_maintenance(cx, &log))
     }
 }
@@ -323,12 +332,15 @@ impl Progress {
                 && (may_upload || self.has_new_start(log) || needs_repair(cx, log)))
     }
 
-    /// Returns whether the manifest may lack a deletion, which a quorum recovery would then undo.
+    /// Returns whether the manifest may have an outdated log start offset. A quorum recovery would
+    /// then bring deleted records back.
     fn has_new_start(&self, log: &LedLog) -> bool {
         let remote = remote_log(log);
         remote.manifest.is_some() && self.stored_start < remote.start
     }
 
+    /// Returns whether enough records are pending to upload a segment, even from the active
+    /// segment.
     fn has_enough(&self, cx: &Context) -> bool {
         let age_ms = cx.broker.clock().now().ms_since(self.uploaded_at);
         let is_old = cx
@@ -362,7 +374,8 @@ fn current(
     Ok((log, settings))
 }
 
-/// Fails if records that will not be uploaded may replace some in the bucket, which have a deadline.
+/// Fails if `max.compaction.lag.ms` cannot be met for the records in the bucket, because uploads
+/// are off and so the newer records that replace them never get there.
 fn check_erasure(log: &LedLog, settings: &TopicSettings) -> Result<(), RemoteError> {
     let remote = remote_log(log);
     let has_deadline = settings
@@ -382,7 +395,8 @@ fn check_erasure(log: &LedLog, settings: &TopicSettings) -> Result<(), RemoteErr
     Ok(())
 }
 
-/// Returns whether nothing is to be uploaded any more, and the brokers have all records.
+/// Returns whether the remote log can be dropped: uploads are off for good, and the local log has
+/// all its records.
 fn is_needless(log: &LedLog, settings: &TopicSettings) -> bool {
     let remote = remote_log(log);
     let is_paused = settings.config.remote_storage_enable && remote.start < remote.end;
@@ -397,7 +411,8 @@ fn needs_repair(cx: &Context, log: &LedLog) -> bool {
     remote_log(log).may_be_outdated || may_have_foreign_records(cx, log)
 }
 
-/// Returns whether the bucket may hold records that do not belong before the local ones.
+/// Returns whether the remote log may hold records from a history that the local log does not
+/// continue, as after an unclean election.
 fn may_have_foreign_records(cx: &Context, log: &LedLog) -> bool {
     let remote = remote_log(log);
     let image = cx.broker.image();

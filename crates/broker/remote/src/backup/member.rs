@@ -1,4 +1,5 @@
-//! Every broker's part in a backup round: it reads the ends of the logs that it leads, and uploads them.
+//! Each broker's part in a backup round: it reads the end offsets of the logs that it leads, and
+//! uploads the records below them.
 
 use std::time::Duration;
 
@@ -20,9 +21,11 @@ use crate::{
 };
 
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// How long the decisions that were made before the pause get to commit.
+/// How long a backup waits, after pausing the transaction coordinator, for its earlier writes to be
+/// replicated.
 const COMMIT_WAIT: Duration = Duration::from_millis(100);
-/// A cut that nobody has asked for by then is given up, because it keeps deleted files on the disk.
+/// A consistent cut whose upload was not requested within this time is dropped, because its pinned
+/// readers keep deleted segments on the disk.
 const CUT_MS_MAX: u64 = 60_000;
 const PIN_ATTEMPTS: usize = 4;
 
@@ -36,7 +39,8 @@ pub(crate) struct Member {
 struct Cut {
     number: u64,
     pause: Option<Box<dyn Send>>,
-    /// Each with a pinned reader, so that no deletion or compaction spoils the cut, and the live one.
+    /// The logs that this broker leads, each with a pinned reader, which deletion and compaction do
+    /// not affect. The second element is the log's live reader.
     logs: Vec<(LedLog, LogReader)>,
     began: MonotonicMs,
     unknown: Vec<PartitionId>,
@@ -130,7 +134,9 @@ impl Member {
         let mut cut = self.current(number)?;
         cut.logs.extend(logs);
         if step == Step::Schemas {
-            // All brokers have read the other logs by now. A decision since may have markers in them.
+            // This is the last step, so all brokers have read the data logs. Leave out a
+            // transaction log partition that has changed since the first step: a newly decided
+            // transaction may have markers in only some of the data logs.
             let has_changed = |(log, _): &mut (LedLog, LogReader)| {
                 let position = |log: &LedLog| (log.leader_epoch, log.high_watermark);
                 &*log.topic == TRANSACTIONS_TOPIC
@@ -154,7 +160,8 @@ impl Member {
     }
 }
 
-/// Pins the readers. A log that has lost records since its view was published is looked up again.
+/// Replaces each log's reader with a pinned reader, and returns the log with its live reader. If a
+/// log's start offset has advanced since the shard published its state, the log is looked up again.
 async fn pin(cx: &Context, mut logs: Vec<LedLog>) -> Vec<(LedLog, LogReader)> {
     let mut pinned = Vec::new();
     for attempt in 1..=PIN_ATTEMPTS {

@@ -19,14 +19,14 @@ pub(crate) enum Call {
         number: u64,
         step: Step,
     },
-    /// Uploads the records below the cut.
+    /// Asks the broker to upload the records below the consistent cut with this `number`.
     Upload {
         number: u64,
     },
     Published(BackupStatus),
 }
 
-/// The reply to every call, which is empty except for [`Call::Upload`].
+/// The reply to every backup call. It is empty except for [`Call::Upload`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     pub(super) part: Part,
@@ -177,7 +177,7 @@ fn decode_log(log: proto::RemoteLog) -> Result<RemoteLog, Malformed> {
         clean: convert::offset(log.clean)?,
         touched: convert::offset(log.touched)?,
         is_tiered: log.is_tiered,
-        // A point has only verified logs.
+        // A restore point only includes remote logs that their leader has verified.
         may_be_outdated: false,
     })
 }

@@ -1,4 +1,6 @@
-//! Uploads the records between each remote log and a cut, in objects that all partitions share.
+//! Uploads each partition's tail: the records between the end of its remote log and a backup's
+//! consistent cut. The tails of all partitions share objects. A partition's *chain* is the run of
+//! tail objects that holds its tail.
 //!
 //! # Invariant
 //! The objects from a chain's `first` to its `last` hold every batch of its partition from `base` to `end`.
@@ -17,9 +19,11 @@ use crate::{
     source::{bytes_in, has_changed, may_miss_tombstones, read_into, remote_log},
 };
 
-/// The most that a round uploads of one partition. Segments catch up with the rest.
+/// The maximum number of bytes of one partition that a backup round uploads as a tail. A larger
+/// backlog is left to the segment uploads.
 const ROUND_BYTES_MAX: usize = 256 << 20;
-/// After this many rounds, a chain of up to `SHORT_BYTES` is uploaded again, in one piece.
+/// After this many rounds, a chain of up to `SHORT_BYTES` is uploaded again in one piece, so that
+/// its old objects can be deleted.
 pub(super) const CHAIN_ROUNDS_MAX: u64 = 600;
 const SHORT_BYTES: usize = 8 << 20;
 
@@ -29,7 +33,7 @@ pub(super) struct Tails {
     /// The highest point number so far. The collector relies on the order of the objects' names.
     number: u64,
     uploaded: usize,
-    /// Those that a chain needs, by their position among all that were uploaded.
+    /// The tail objects that a chain still needs, by their sequence number among all uploads.
     objects: BTreeMap<usize, DataRef>,
     chains: BTreeMap<PartitionId, Chain>,
 }
@@ -40,25 +44,36 @@ struct Chain {
     base: Offset,
     end: Offset,
     touched: Offset,
-    /// The positions of its first and last object, and the round of the first.
+    /// The sequence numbers of the chain's first and last tail object.
     first: usize,
     last: usize,
+    /// The backup round in which the chain began.
     round: u64,
     bytes: usize,
-    /// Where the chain can begin instead, about every `SHORT_BYTES`: its end, its size and the object then.
-    steps: Vec<(Offset, usize, usize)>,
+    /// Places at which the chain can be shortened from the front, about every `SHORT_BYTES`.
+    steps: Vec<ChainStep>,
+}
+
+/// The state of a [`Chain`] at one point of its growth.
+#[derive(Clone, Copy, Debug)]
+struct ChainStep {
+    end: Offset,
+    bytes: usize,
+    /// The sequence number of the tail object that was being written.
+    object: usize,
 }
 
 impl Chain {
-    /// Drops the objects below a new end of the remote log. `None` if little would be left.
+    /// Shortens the chain now that the remote log ends at `base`. Returns `None` if so little would
+    /// be left that it is better uploaded again.
     fn rebase(mut self, base: Offset) -> Option<Chain> {
         if base != self.base {
-            let passed = self.steps.partition_point(|&(end, _, _)| end <= base);
+            let passed = self.steps.partition_point(|step| step.end <= base);
             if base < self.base || self.steps.len() - passed < 2 {
                 return None;
             }
-            if let Some((_, _, first)) = self.steps.drain(..passed).next_back() {
-                self.first = first;
+            if let Some(step) = self.steps.drain(..passed).next_back() {
+                self.first = step.object;
             }
             self.base = base;
         }
@@ -67,7 +82,8 @@ impl Chain {
 }
 
 impl Tails {
-    /// Changes nothing if it fails.
+    /// Uploads the new records of `logs` for the restore point `number`. If this fails, the chains
+    /// stay as they were.
     pub(super) async fn upload(
         &mut self,
         cx: &Context,
@@ -97,7 +113,8 @@ impl Tails {
         }
         next.flush(cx, &mut writer).await?;
         if next.uploaded > self.uploaded {
-            // The objects may have gone to a directory that is no longer mounted.
+            // Check the ownership record again: with a `file:` bucket, the objects may have gone to
+            // a directory that is no longer mounted.
             ownership::check(cx).await?;
         }
         next.chains
@@ -122,7 +139,9 @@ impl Tails {
         Ok(Report { part, unknown })
     }
 
-    /// Checks the newest object, which a bucket that went back in time lacks, and the others in turn.
+    /// Returns whether the uploaded tail objects are still readable. Checks the newest object,
+    /// which a bucket that was rolled back would lack, and one older object, a different one in
+    /// each round.
     async fn is_intact(&self, cx: &Context) -> Result<bool, RemoteError> {
         let turn = usize::try_from(self.rounds).unwrap_or(0) % self.objects.len().max(1);
         let mut objects = self.objects.values();
@@ -130,7 +149,8 @@ impl Tails {
             let name = names::tail(data.id);
             let error = match cx.bucket.get_index(&name, *data).await {
                 Ok(_) => continue,
-                // Stores also report a read beyond the end of a shortened object in this way.
+                // Check the object's size in a listing, because stores also report a read beyond
+                // the end of a shortened object as `Unavailable`.
                 Err(error @ BucketError::Unavailable { .. }) => {
                     let listed = cx.bucket.sizes(names::TAILS).await?;
                     data.check_listed(&name, &listed).err().ok_or(error)?
@@ -143,7 +163,8 @@ impl Tails {
         Ok(true)
     }
 
-    /// Adds a partition's new records to `writer`, and returns its chain, which may end before the cut.
+    /// Adds a partition's new records to `writer`, and returns its chain. The chain may end before
+    /// the consistent cut if the partition has too many new records.
     async fn extend(
         &mut self,
         cx: &Context,
@@ -178,7 +199,8 @@ impl Tails {
         if !log.is_settled || !is_verified || chain.end > end || may_miss_tombstones(log) {
             return Err(RemoteError::Interrupted("the leader is new".to_owned()));
         }
-        // Segments stop at an open transaction.
+        // Only the records below the last stable offset count as a backlog, because segment uploads
+        // stop at an open transaction.
         let stable = chain.end..log.last_stable_offset;
         let may_be_behind = !stable.is_empty() && log.reader.size_bytes() > ROUND_BYTES_MAX as u64;
         if may_be_behind && bytes_in(cx, log, stable).await? > ROUND_BYTES_MAX as u64 {
@@ -192,8 +214,12 @@ impl Tails {
             chain.end = read_into(cx, log, chain.end..end, writer).await?;
             chain.bytes += writer.bytes() - before;
             chain.last = self.uploaded;
-            if chain.bytes - chain.steps.last().map_or(0, |&(_, bytes, _)| bytes) > SHORT_BYTES {
-                chain.steps.push((chain.end, chain.bytes, chain.last));
+            if chain.bytes - chain.steps.last().map_or(0, |step| step.bytes) > SHORT_BYTES {
+                chain.steps.push(ChainStep {
+                    end: chain.end,
+                    bytes: chain.bytes,
+                    object: chain.last,
+                });
             }
             chain.touched = chain.touched.max(log.reader.cleaner_marks().touched);
             if writer.is_full() {
@@ -201,8 +227,9 @@ impl Tails {
             }
         }
         chain.touched = chain.touched.max(remote.touched);
-        // Compaction must not have removed a value in favor of a record beyond the cut. A mirror also
-        // has its source's mark, which can be beyond all records here, and which a restore hands on.
+        // Reject the chain if compaction removed a value in favor of a record beyond the consistent
+        // cut. A mirrored log also carries its source's compaction mark, which can be beyond the
+        // log end and is passed on by a restore, so its own clean offset is used instead.
         let status = cx.broker.replica_status(log.id).ok_or_else(has_changed)?;
         let compacted = if chain.touched > status.log_end_offset {
             log.reader.cleaner_marks().clean
@@ -215,7 +242,8 @@ impl Tails {
         Ok(chain)
     }
 
-    /// An idle partition must not keep later objects, which may hold records that are to be erased.
+    /// Forgets the tail objects that no chain needs. An idle partition must not keep the objects
+    /// after its last one, because they may hold other partitions' records that must be erased.
     fn drop_unneeded(&mut self) {
         let mut lasts = BTreeMap::<usize, usize>::new();
         for chain in self.chains.values().filter(|chain| chain.base < chain.end) {

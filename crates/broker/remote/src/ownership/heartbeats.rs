@@ -1,18 +1,20 @@
-//! Tells a cluster from one that runs on copies of its disks, and so has the same claim (guarantee
-//! `consistent-restore`).
+//! Detects a second cluster that runs on copies of this cluster's disks, and so matches the same
+//! ownership record (guarantee `consistent-restore`).
 //!
 //! # Invariant
-//! A broker writes heartbeats only while none come from outside its cluster, so the cluster that
-//! started later is the one that yields.
+//! A broker writes heartbeats only while no heartbeats come from outside its cluster, so the
+//! cluster that started later is the one that stops using the bucket.
 
 use ottla_metadata::ObjectId;
 
-/// This many heartbeats of an unknown broker show another cluster, and this many checks without one show none.
+/// This many new heartbeats from an unknown broker prove that another cluster is running. This many
+/// checks without a new heartbeat prove that none is.
 const EVIDENCE: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The last heartbeat is of an unknown process, which may be an earlier one of this cluster.
+    /// The last heartbeat comes from an unknown process, which may be an earlier incarnation of a
+    /// broker of this cluster.
     Unknown,
     Alone,
     IsCopy,
@@ -27,12 +29,14 @@ pub(super) struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// Takes the newest heartbeat, and whether a live broker of this cluster wrote it.
+    /// Updates the verdict with the `newest` heartbeat in the bucket. `is_own` says whether a live
+    /// broker of this cluster wrote that heartbeat.
     pub(super) fn observe(&mut self, newest: Option<ObjectId>, is_own: bool) -> Verdict {
         let last = std::mem::replace(&mut self.last, newest);
         let has_same_writer =
             last.map(|heartbeat| heartbeat.unique) == newest.map(|heartbeat| heartbeat.unique);
-        // A broker that has just stopped may have written one more.
+        // A broker of this cluster that has just stopped may have written one last heartbeat, which
+        // is not foreign.
         let was_own = std::mem::replace(&mut self.was_own, is_own) && has_same_writer;
         if newest.is_none() || is_own || was_own {
             self.silent = EVIDENCE;
@@ -70,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn only_continued_heartbeats_of_an_unknown_broker_show_a_copy() {
+    fn only_repeated_heartbeats_from_an_unknown_broker_prove_a_second_cluster() {
         let copy = [(1, 1), (1, 2), (1, 2), (1, 3)];
         assert_eq!(verdicts(&copy, 0), [Unknown, Unknown, Unknown, IsCopy]);
         assert_eq!(verdicts(&copy, 4), [Alone; 4]);

@@ -1,7 +1,7 @@
 //! Chooses the point to restore.
 //!
 //! # Invariant
-//! A restore goes back by more than a few rounds only if the operator has named that time.
+//! A restore goes back by more than a few backup rounds only if the operator has named that time.
 
 use ottla_bucket::Bucket;
 use ottla_metadata::PointId;
@@ -9,7 +9,8 @@ use ottla_types::WallClockMs;
 
 use crate::context::RemoteError;
 
-/// The newest point and the three before it, which is enough to get past a failover.
+/// How many of the newest restore points a restore considers. Four are enough to get past the
+/// incomplete points of a failover.
 const RECENT_POINTS: usize = 4;
 
 /// The restore points up to some time, oldest first.

@@ -11,7 +11,8 @@ use super::records::{self, Cursor, Sink};
 
 const STATE_BYTES_MAX: usize = 256 << 20;
 
-/// Returns the state in these topics, as it is once the decided transactions have ended.
+/// Returns the coordinator state that these topics have in a restore point, after completing the
+/// transactions that were already decided.
 pub(super) async fn state(
     bucket: &Bucket,
     point: &Point,

@@ -1,4 +1,5 @@
-//! Fills this broker's replicas of the partitions that are being restored, and reports them.
+//! Downloads a restore point's records into this broker's replicas, and reports each completed
+//! replica to the controller.
 //!
 //! # Invariant
 //! A replica is reported only once all its records are on disk, and keeps them afterwards: a report
@@ -28,7 +29,8 @@ use crate::context::{Context, RemoteError, is_read_only_restore};
 const RETRY_MS: u64 = 200;
 const BACKOFF: Backoff = Backoff::linear(Duration::from_millis(RETRY_MS), Duration::from_secs(10));
 
-/// The partitions to fill, by the id that they have in the point.
+/// Maps each partition's id in the restore point to the id of the local partition that receives its
+/// records.
 type Targets = BTreeMap<PartitionId, PartitionId>;
 /// The log end offsets of the replicas that this process has filled.
 type Filled = BTreeMap<PartitionId, Offset>;
@@ -48,11 +50,13 @@ pub(crate) async fn run(cx: &Context) {
             if changes.changed().await.is_err() {
                 return;
             }
-            // Every upload changes the metadata, and each look visits all partitions.
+            // Pause before the next check: every upload changes the metadata, and each check visits
+            // all partitions.
             cx.sleep_ms(RETRY_MS).await;
             continue;
         };
-        // Until a takeover has fenced the original, that could delete the point.
+        // In a takeover, wait until this cluster owns the bucket. Before that, the original cluster
+        // could delete the restore point.
         if cx.owner_epoch().is_none() && !is_read_only_restore(&image) {
             cx.sleep_ms(RETRY_MS / 4).await;
             continue;
@@ -62,15 +66,15 @@ pub(crate) async fn run(cx: &Context) {
         if result.is_err() {
             cx.broker.clock().sleep(backoff.next_delay()).await;
         }
-        // The first attempt may come before the logs are open.
+        // Do not report the first failure: the first attempt may come before the logs are open.
         if backoff.failures() != 1 {
             cx.conclude("restore", result);
         }
     }
 }
 
-/// Returns one of the restores in progress. They take turns as `turn` grows, so that one which
-/// keeps failing holds up no other.
+/// Returns one of the restores in progress. Each value of `turn` selects the next restore, so that
+/// a restore that keeps failing does not block the rest.
 fn next_targets(cx: &Context, image: &Image, turn: u64) -> Option<(PointId, Targets)> {
     let mut restores = BTreeMap::<_, Targets>::new();
     for (id, record) in image.partitions_of(cx.broker.broker_id()) {
@@ -107,7 +111,8 @@ async fn restore(
             continue;
         };
         match cx.broker.download(target, Download::Flush).await {
-            // It was rebuilt on another disk.
+            // The replica has lost the downloaded records, because it was recreated on another
+            // disk. Download them again.
             Ok(flushed) if flushed < end => continue,
             Ok(_) => again.push(target),
             Err(reason) => result = Err(RemoteError::Interrupted(reason.to_string())),
@@ -171,8 +176,9 @@ async fn report(cx: &Context, partitions: Vec<PartitionId>) -> Result<(), Remote
     .await
 }
 
-/// Returns a leader epoch between those of the point and those after its restore. Controllers from an
-/// older copy of their disks do not know that the restore has ended, so the log must show it.
+/// Returns a leader epoch above those in the restore point and below those after the restore, to be
+/// recorded in the log. Controllers that run on an older copy of their disks do not know that the
+/// restore has ended, so the log must show it.
 fn last_restored_epoch(
     image: &Image,
     point: &Point,
@@ -191,9 +197,11 @@ fn last_restored_epoch(
 struct Filler<'a> {
     cx: &'a Context,
     targets: Targets,
-    /// Only for the partitions of a topic that is restored by itself.
+    /// The open transactions of each partition. They are tracked only when a single topic is
+    /// restored under a new name.
     open: BTreeMap<PartitionId, OpenTransactions>,
-    /// Why the broker takes no more records of these partitions.
+    /// The error with which the broker rejected each partition's records. No more records are sent
+    /// for these partitions.
     refusals: BTreeMap<PartitionId, CopyError>,
     filled: &'a mut Filled,
 }
@@ -232,9 +240,9 @@ impl Filler<'_> {
                 if committing.is_none() {
                     committing = Some(super::topic::committing(&self.cx.bucket, point).await?);
                 }
-                let markers;
-                (markers, end) =
+                let (markers, markers_end) =
                     open.markers(end, point.id.time, committing.get_or_insert_default());
+                end = markers_end;
                 self.send(id, Download::Append(markers)).await;
             }
             while let Some(flushed) = self.send(id, Download::Flush).await {
@@ -253,7 +261,8 @@ impl Filler<'_> {
         });
         report(self.cx, filled).await?;
         errors.into_iter().next().map_or(Ok(()), Err)?;
-        // Usually another replica was first, or this one is not open yet.
+        // Ignore a rejection for a partition whose restore has finished, usually because another
+        // replica completed the download first.
         let image = self.cx.broker.image();
         let is_waiting = |id: &PartitionId| {
             image
@@ -270,7 +279,8 @@ impl Filler<'_> {
         })
     }
 
-    /// Returns the flushed offset, or `None` if the broker refuses this or has refused an earlier step.
+    /// Sends one download step to the partition's replica, and returns its flushed offset. `None`
+    /// if the broker rejects this step or has rejected an earlier step.
     async fn send(&mut self, id: PartitionId, step: Download) -> Option<Offset> {
         if self.refusals.contains_key(&id) {
             return None;

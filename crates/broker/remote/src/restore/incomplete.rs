@@ -1,5 +1,5 @@
-//! Makes an incomplete point consistent: the partitions that depend on a missing one are restored from
-//! the last complete point instead (guarantee `consistent-restore`).
+//! Makes an incomplete restore point consistent: the partitions that depend on a missing partition
+//! are restored from the last complete point instead (guarantee `consistent-restore`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,15 +21,17 @@ use crate::context::RemoteError;
 const NO_CONSISTENT_STATE: &str = "the restore point is incomplete, and cannot be made consistent. Give the time of a \
     complete one, or take it as it is with ottla.restore.inconsistent.enable";
 
-/// The partitions that come from an earlier point.
+/// The partitions that are restored from an earlier restore point, with that point's id.
 pub(super) type Earlier = BTreeMap<PartitionId, PointId>;
 
-/// Replaces those partitions in `point`. Fails if the bucket does not show which they are.
+/// Replaces the partitions in `point` that depend on a missing partition with their state in the
+/// last complete point. Fails if the bucket does not show which partitions those are.
 pub(super) async fn make_consistent(
     bucket: &Bucket,
     point: &mut Point,
 ) -> Result<Earlier, RemoteError> {
-    // This cluster may not descend from the points of earlier eras.
+    // Ignore the restore points of earlier owner epochs, because this cluster may not descend from
+    // them.
     let floor = names::owner_epoch_start(
         point
             .image
@@ -70,7 +72,8 @@ pub(super) async fn make_consistent(
     Err(RemoteError::Refused(NO_CONSISTENT_STATE.to_owned()))
 }
 
-/// Returns the partitions that must stay at `base`, or `None` if that would be all or is unknown.
+/// Returns the partitions that must be restored from `base`, the last complete point, instead of
+/// `point`. `None` if that is all partitions, or cannot be determined.
 async fn held_back(
     bucket: &Bucket,
     base: &Point,
@@ -84,15 +87,14 @@ async fn held_back(
         } else {
             Reach::Reached
         };
-        // Each point has a compacted partition in a state that it once had.
-        (
-            id,
-            Candidate {
-                step: step_of(image, id),
-                is_compacted: false,
-                reach,
-            },
-        )
+        // Compacted partitions need no special care, because each restore point has them in a
+        // state that once existed.
+        let candidate = Candidate {
+            step: step_of(image, id),
+            is_compacted: false,
+            reach,
+        };
+        (id, candidate)
     }));
     if missing
         .iter()
@@ -114,7 +116,8 @@ async fn held_back(
             .filter(|(_, advance)| matches!(advance, Advance::Stay | Advance::ToFirstTransaction))
             .map(|(id, _)| *id),
     );
-    // A copy has no consistent state of its own before its promotion.
+    // A mirrored topic that was promoted since `base` cannot go back there, because before its
+    // promotion it has no consistent state of its own.
     let was_promoted = |id: &PartitionId| {
         base.image.mirrored.contains_key(&id.topic_id) && !image.mirrored.contains_key(&id.topic_id)
     };
@@ -155,8 +158,8 @@ async fn add_transactions(
         Ok(())
     })
     .await?;
-    // Compaction removes the records that name a transaction's partitions. Then it may have been any
-    // that has a batch of a transaction.
+    // If the transaction log was compacted, the records that name a transaction's partitions are
+    // gone. Then assume that every partition with a transactional batch took part.
     let compacted = compacted_since(point, topic, cut);
     if !compacted.is_empty() {
         let found = records::find_transactions(bucket, point, cut).await?;
@@ -172,16 +175,15 @@ async fn add_transactions(
     Ok(())
 }
 
-/// Adds the positions of groups since `cut`.
+/// Adds to `ties` the group offsets that were committed after the consistent cut `cut`.
 async fn add_groups(
     bucket: &Bucket,
     point: &Point,
     cut: &(impl Fn(PartitionId) -> Offset + Sync),
     ties: &mut Ties<PartitionId>,
 ) -> Result<(), BucketError> {
-    let (topic, find) = (StateTopic::Offsets, |topic: &str, index| {
-        find(&point.image, topic, index)
-    });
+    let topic = StateTopic::Offsets;
+    let find = |topic: &str, index| find(&point.image, topic, index);
     for log in compacted_since(point, topic, cut) {
         ties.add_positions(&log, Inputs::Unknown, find);
     }

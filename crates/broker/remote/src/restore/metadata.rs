@@ -1,8 +1,10 @@
-//! Turns the metadata of a point into that of a new cluster.
+//! Turns the metadata of a restore point into the metadata of a new cluster.
 //!
 //! # Invariants (guarantee `consistent-restore`)
-//! * Producer ids and leader epochs continue far beyond the point's, since the original went on after it.
-//! * The result depends only on the point, the configuration and [`Restored`], so a restore can resume.
+//! * Producer ids and leader epochs continue far beyond those in the restore point, because the
+//!   original cluster kept running after that point.
+//! * The result depends only on the restore point, the configuration and [`Restored`], so an
+//!   interrupted restore can resume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,12 +25,15 @@ use super::{
 };
 use crate::context::RemoteError;
 
-/// At least this many producer ids are skipped: those of a hundred controller failovers.
+/// A restored cluster skips at least this many producer ids, as many as a hundred controller
+/// failovers would skip.
 const SKIPPED_PRODUCER_IDS: i64 = 1 << 43;
-/// At least this many leader epochs are skipped, which is more than a quorum recovery does.
+/// A restored partition skips at least this many leader epochs, which is more than a quorum
+/// recovery skips.
 pub(super) const SKIPPED_EPOCHS: i32 = 1_100_000;
 
-/// Chooses a point, unless a restore has `begun`, and returns the metadata to start with.
+/// Chooses a restore point, unless the restore has already `begun`, and returns the metadata with
+/// which the restored cluster starts.
 ///
 /// # Errors
 /// The bucket cannot be read, has no such point, or a takeover names too few brokers.
@@ -95,7 +100,8 @@ pub async fn prepare_restoration(
     })
 }
 
-/// Only a drill may have fewer replicas than the point, because no later point is made from it.
+/// Fails if a takeover names fewer brokers than a topic has replicas. Only a read-only restore may
+/// reduce the replication factor, because no later backup is made from it.
 fn check_brokers(point: &Point, config: &RestoreConfig) -> Result<(), RemoteError> {
     let image = &point.image;
     let count = config.broker_ids.len();
@@ -167,16 +173,17 @@ fn records(
                     | ConfigResource::ClusterDefault
                     | ConfigResource::ClientMetrics(_)
                     | ConfigResource::Group(_) => true,
-                    // The new disks have other paths.
+                    // Drop `cordoned.log.dirs`, because the new disks have other paths.
                     ConfigResource::Broker(id) => {
                         brokers.contains(id) && key != "cordoned.log.dirs"
                     }
                     ConfigResource::ControllerFile | ConfigResource::BrokerFile(_) => false,
                 };
-                // A release of retention was for an earlier restore.
+                // Drop the retention hold setting: if an operator lifted the hold, that was for an
+                // earlier restore.
                 (is_kept && key != RETENTION_HOLD).then_some(record)
             }
-            // The original may still be running it.
+            // Pause an unpromoted mirror, because the original cluster may still be running it.
             Record::Mirror(name, mut mirror) => {
                 if let Some(unpromoted) = mirror
                     .as_mut()
@@ -240,7 +247,8 @@ fn records(
         .collect()
 }
 
-/// Returns whether a point has all records below the cut of a mirror. An incomplete one may lack some.
+/// Returns whether a restore point has all records below a mirror's consistent cut. An incomplete
+/// restore point may lack some.
 fn has_cut(point: &Point, mirror: &str) -> bool {
     let ends = BTreeMap::from_iter(
         point
@@ -264,7 +272,7 @@ fn has_cut(point: &Point, mirror: &str) -> bool {
         })
 }
 
-/// Returns a broker that has not started yet.
+/// Returns the metadata record of a fenced broker that has not started yet.
 fn broker(broker_id: BrokerId, former: &BrokerRecord) -> Record {
     Record::Broker(BrokerRecord {
         broker_id,
@@ -272,7 +280,7 @@ fn broker(broker_id: BrokerId, former: &BrokerRecord) -> Record {
         incarnation: Uuid::nil(),
         directory_ids: Vec::new(),
         former_directory_ids: Vec::new(),
-        // Nothing may call the original's brokers.
+        // Clear the addresses, so that no node connects to the original cluster's brokers.
         endpoints: Vec::new(),
         replication_address: String::new(),
         fenced: true,

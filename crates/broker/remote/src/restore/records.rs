@@ -1,4 +1,5 @@
-//! Reads the records of a point's partitions, in offset order and with each shared object once.
+//! Reads the records of a restore point's partitions in offset order, downloading each shared tail
+//! object only once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,15 +10,15 @@ use ottla_bucket::{Bucket, BucketError, Chunk, DataRef, Part, PartitionPoint, Po
 use ottla_records::batches;
 use ottla_types::{Offset, PartitionId};
 
-/// The objects that are downloaded at a time.
+/// The maximum number of objects that are downloaded concurrently.
 const DOWNLOADS_MAX: usize = 4;
 
 #[async_trait::async_trait]
 pub(super) trait Sink: Send {
-    /// Takes the next batches of a partition. Returns false to get no more of it.
+    /// Receives the next batches of a partition. Returns false to stop reading that partition.
     async fn accept(&mut self, id: PartitionId, batches: Bytes) -> bool;
 
-    /// Whether to read on after an error, to find all others too.
+    /// Whether to keep reading after an error, so that all errors are found.
     fn wants_all_errors(&self) -> bool {
         false
     }
@@ -27,13 +28,15 @@ pub(super) trait Sink: Send {
 #[derive(Clone, Copy)]
 pub(super) struct Cursor {
     pub(super) partition: PartitionPoint,
-    /// The next offset to read. The partition is complete once this is its end.
+    /// The next offset to read. The partition is complete once this reaches its end in the restore
+    /// point.
     pub(super) next: Offset,
     is_dropped: bool,
 }
 
 impl Cursor {
-    /// Without `history`, it reads only what comes after the remote log.
+    /// Creates a cursor at the start of the remote log if `history` is true. Otherwise the cursor
+    /// starts at the remote log's end, and reads only the tail.
     pub(super) fn new(partition: PartitionPoint, history: bool) -> Cursor {
         let next = if history {
             partition.remote.start
@@ -47,7 +50,8 @@ impl Cursor {
         }
     }
 
-    /// Passes on the batches of a chunk that continue the partition, up to `end`.
+    /// Passes to `sink` the batches of a chunk that lie between the cursor and `end`, and advances
+    /// the cursor.
     async fn feed(&mut self, chunk: Chunk, bytes: Bytes, end: Offset, sink: &mut dyn Sink) {
         if self.is_dropped || chunk.start > self.next {
             return;
@@ -73,7 +77,8 @@ impl Cursor {
     }
 }
 
-/// Advances the cursors, which must be of `part`, as far as possible. Returns what stopped any of them.
+/// Passes the records of `part` to `sink`, and advances `cursors` as far as possible. Returns the
+/// errors that stopped any cursor.
 pub(super) async fn read(
     bucket: &Bucket,
     part: &Part,
@@ -219,7 +224,8 @@ pub(super) async fn find_transactions(
 
     let mut finder = Finder(BTreeSet::new());
     for part in &point.parts {
-        // Compaction turns committed batches into plain ones.
+        // Assume that a compacted partition had transactions, because compaction rewrites committed
+        // batches as non-transactional.
         let (compacted, others): (Vec<&PartitionPoint>, _) = part
             .partitions
             .iter()

@@ -1,5 +1,5 @@
-//! Restores one topic under a new name. No coordinator knows its open transactions, so the download
-//! ends them as the point's coordinators would have.
+//! Restores one topic under a new name. No coordinator knows the new topic's open transactions, so
+//! the download writes the markers that the restore point's coordinators would have written.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +29,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct RestoredTopic {
     pub point: PointId,
-    /// Where the groups were in the original. The caller commits these for the new topic.
+    /// The groups' offsets in the original topic. The caller commits them for the new topic.
     pub groups: Result<Vec<GroupPosition>, RemoteError>,
 }
 
@@ -113,7 +113,8 @@ pub(crate) async fn begin(
     }
 }
 
-/// Returns the newest point that has all of a topic, and the decisions about its transactions.
+/// Returns the newest restore point up to `time` that has all partitions of `topic` and of the
+/// transaction log.
 async fn find_point(
     bucket: &Bucket,
     topic: &str,
@@ -184,8 +185,8 @@ async fn positions(
     Ok(offsets.chain(shares).collect())
 }
 
-/// Returns the configs that give a new topic the settings that `topic` had in `then`, but no retention:
-/// that may be what deleted the records.
+/// Returns the configs that give a new topic the settings that `topic` had in the metadata `then`.
+/// Retention is turned off, because it may be what deleted the records.
 fn configs(cx: &Context, then: &Image, topic: &str) -> BTreeMap<String, String> {
     let own = then.configs_of(&ConfigResource::Topic(topic.to_owned()));
     let factor = then
@@ -209,7 +210,8 @@ fn configs(cx: &Context, then: &Image, topic: &str) -> BTreeMap<String, String> 
         .remote_log_copy_disable;
     for key in ["retention.ms", "retention.bytes"] {
         configs.insert(key.to_owned(), "-1".to_owned());
-        // The local limits of such a topic must equal the whole.
+        // A topic with `remote.log.copy.disable` must have the same local and total retention, so
+        // drop the local limit.
         if has_no_uploads {
             configs.remove(&format!("local.{key}"));
         }
@@ -241,7 +243,8 @@ impl OpenTransactions {
         self.epochs.is_empty()
     }
 
-    /// Returns the markers that end them from offset `next` on, the same on every replica, and their end.
+    /// Returns markers that end the open transactions, with offsets from `next` on, and the offset
+    /// after the last marker. Every replica creates identical markers.
     pub(super) fn markers(
         self,
         mut next: Offset,

@@ -1,7 +1,8 @@
 //! Compacts a remote log: downloads it, filters it by the local cleaner's rules, and uploads what changed.
 //!
 //! # Invariant
-//! All replaced segments are swapped in one commit, so no version has lost a tombstone but kept a value.
+//! All replaced segments are swapped in one commit, so no version of the remote log has lost a
+//! tombstone but kept the value that it deleted.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -20,7 +21,7 @@ use crate::context::{Context, RemoteError};
 
 /// An unchanged segment of this size is not merged with its neighbors.
 const KEPT_BYTES_MIN: u64 = OBJECT_BYTES as u64 / 4;
-/// The chunks that one request downloads.
+/// The number of chunks that one request downloads.
 const CHUNKS_PER_REQUEST: usize = 8;
 
 pub(super) struct Pass {
@@ -28,13 +29,13 @@ pub(super) struct Pass {
     config: CompactionConfig,
     start: Offset,
     dirty: Range<Offset>,
-    /// Those that begin below the end of `dirty`.
+    /// The remote segments that begin below the end of `dirty`.
     segments: Vec<Segment>,
     /// The most time that a merged segment may span, so that retention can still delete it.
     span_ms_max: u64,
 }
 
-/// What a pass has left for the next one.
+/// The work that a compaction pass has left for the next pass.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remaining {
     Nothing,
@@ -112,9 +113,9 @@ fn cleaner(cx: &Context) -> CleanerConfig {
 struct Output {
     writer: DataWriter,
     aborted: BTreeSet<Aborted>,
-    /// The first and the last input.
+    /// The first and the last input segment that were merged into this output.
     inputs: Option<(Segment, Segment)>,
-    /// The segments before it.
+    /// The resulting segments so far, both rewritten and unchanged.
     written: Vec<Segment>,
 }
 
@@ -135,7 +136,8 @@ impl Pass {
             .take_while(|segment| segment.start < end)
         {
             let (chunks, mut aborted) = self.index(cx, segment).await?;
-            // Below the clean offset no batch is transactional, and markers may be gone.
+            // Ignore the aborted transactions below the clean offset: no batch there is
+            // transactional any more, and their markers may be gone.
             aborted.retain(|transaction| transaction.last_offset >= self.dirty.start);
             if !self.may_merge(&output, segment) {
                 self.flush(cx, version, &mut output).await?;
@@ -147,15 +149,13 @@ impl Pass {
                 for input in cx.bucket.get_chunks(&self.name(segment), part).await? {
                     let offsets = self.start..segment.end;
                     let batches = input.clone();
-                    let piece;
-                    (compactor, piece) = self
-                        .step(cx, segment, compactor, move |compactor| {
-                            filter(compactor, &batches, offsets)
-                        })
-                        .await?;
+                    let job = move |compactor: &mut Compactor| filter(compactor, &batches, offsets);
+                    let (returned, piece) = self.step(cx, segment, compactor, job).await?;
+                    compactor = returned;
                     is_kept &= piece == input;
                     pieces.push(piece);
-                    // Batches that are compressed again can grow, so they are not collected.
+                    // Once the segment has changed, write each piece out instead of collecting the
+                    // pieces, because recompressed batches can grow.
                     for piece in pieces.drain(..if is_kept { 0 } else { pieces.len() }) {
                         next = output.writer.push(self.id, next, piece);
                         output.aborted.extend(&aborted);
@@ -176,7 +176,8 @@ impl Pass {
         self.flush(cx, version, &mut output).await?;
         info!(topic = %edit.local.topic, partition = %self.id.partition, clean_offset = %end, "remote log compacted");
         let manifest = &mut edit.manifest;
-        (manifest.log.clean, manifest.log.touched) = (end, manifest.log.touched.max(end));
+        manifest.log.clean = end;
+        manifest.log.touched = manifest.log.touched.max(end);
         manifest.next_horizon = compactor.next_horizon();
         edit.replace(replaced, output.written).await?;
         Ok(if self.dirty.start < end && end < self.dirty.end {
@@ -186,7 +187,7 @@ impl Pass {
         })
     }
 
-    /// Reads the keys of the dirty range, as far as they fit.
+    /// Builds the key map from the dirty range, as far as the keys fit.
     async fn map(&self, cx: &Context) -> Result<Compactor, RemoteError> {
         let mut dirty = Vec::new();
         let mut aborted = BTreeSet::new();
@@ -196,7 +197,8 @@ impl Pass {
             .filter(|segment| segment.end > self.dirty.start)
         {
             let (chunks, own) = self.index(cx, segment).await?;
-            // After an unclean election, the offsets up to a later marker may have other records.
+            // Limit each aborted transaction to this segment: after an unclean election, the
+            // offsets up to its marker in a later segment may hold other records.
             aborted.extend(own.into_iter().map(|transaction| Aborted {
                 last_offset: transaction.last_offset.min(segment.end.plus(-1)),
                 ..transaction
@@ -297,7 +299,7 @@ impl Pass {
     }
 }
 
-/// Returns what is left of the batches that end within `offsets`.
+/// Compacts the batches of `input` that end within `offsets`, and returns what remains of them.
 fn filter(
     compactor: &mut Compactor,
     input: &[u8],

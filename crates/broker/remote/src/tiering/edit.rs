@@ -20,7 +20,7 @@ use crate::{
 pub(super) struct Edit<'a> {
     cx: &'a Context,
     pub(super) local: &'a LedLog,
-    /// The committed pointer.
+    /// The remote log as the metadata has it, before this edit.
     pub(super) base: RemoteLog,
     pub(super) manifest: Manifest,
     /// The log start offset in the manifest that was loaded.
@@ -98,7 +98,8 @@ impl<'a> Edit<'a> {
             producer_id: transaction.producer_id,
         });
         let aborted = Vec::from_iter(aborted);
-        // Their markers may have been deleted before their upload.
+        // If the remote log is empty, forget its open transactions: their markers may have been
+        // deleted before they were uploaded.
         if self.base.start >= self.base.end {
             self.manifest.later_markers.clear();
         }
@@ -117,9 +118,10 @@ impl<'a> Edit<'a> {
         Ok(is_full)
     }
 
-    /// Has a leader that continues at the end of the bucket append the markers that were lost with the
-    /// records after it. Otherwise each producer's next marker would decide its earlier transaction too.
-    /// Fails with a transient error until they are committed, if the ISR is large enough for that.
+    /// Has a leader whose log continues at the end of the remote log append the transaction markers
+    /// that were lost with the later records. Otherwise a producer's next marker would also decide
+    /// its earlier transaction. Fails with a transient error until the markers are committed,
+    /// unless the ISR is too small to commit them.
     pub(super) async fn restore_markers(&self) -> Result<(), RemoteError> {
         let broker = &self.cx.broker;
         let local = self.local;
@@ -159,7 +161,8 @@ impl<'a> Edit<'a> {
     pub(super) async fn drop_expired(&mut self) -> Result<(), RemoteError> {
         let id = self.local.id;
         let start = self.base.start;
-        // Controllers that go back to an older state learn of a deletion from the manifest.
+        // Write a new start offset to the manifest, because controllers that go back to an older
+        // state learn of the deletion only from there.
         self.is_changed |= self.base.manifest.is_some() && self.stored_start < start;
         let tenant = owner_of(&self.cx.broker.image(), id.topic_id);
         let first = self
@@ -172,8 +175,9 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Looks for objects that are lost or have a wrong size, and has those uploaded again whose records are local.
-    /// Returns the first of the others.
+    /// Looks for segments that are missing from the bucket or have the wrong size. Segments whose
+    /// records are still local are uploaded again. Returns the error for the first damaged segment
+    /// that cannot be repaired.
     pub(super) async fn audit(&mut self, turn: usize) -> Result<Option<BucketError>, RemoteError> {
         let bucket = &self.cx.bucket;
         let id = self.local.id;
@@ -182,7 +186,8 @@ impl<'a> Edit<'a> {
             return Ok(None);
         }
         let listed = bucket.sizes(&names::log(id)).await?;
-        // The loaded manifest may have come from the cache.
+        // Check the manifest in the bucket itself, because the loaded manifest may have come from
+        // the cache.
         match bucket.get_manifest(id, &self.base).await {
             Err(BucketError::Missing(_) | BucketError::Corrupt { .. }) => self.is_changed = true,
             stored => drop(stored?),
@@ -215,7 +220,8 @@ impl<'a> Edit<'a> {
         Ok(first.and_then(damage))
     }
 
-    /// Downloads the index and one chunk of a segment, another in each `turn`.
+    /// Downloads the index and one chunk of one of `segments`, and returns whether they are
+    /// damaged. Each `turn` samples a different segment or chunk.
     async fn is_sample_damaged(
         &self,
         segments: &[Segment],
@@ -244,7 +250,8 @@ impl<'a> Edit<'a> {
         self.drop_foreign().await
     }
 
-    /// Removes what the local log has too, so that this leader's version of it is uploaded.
+    /// Removes the offsets that the local log also has from the remote log, so that this leader's
+    /// records are uploaded in their place.
     pub(super) async fn drop_foreign(&mut self) -> Result<(), RemoteError> {
         let local = self.local;
         let start = self.local.local_start;
@@ -253,10 +260,13 @@ impl<'a> Edit<'a> {
             self.manifest.later_markers.clear();
         }
         let log = &mut self.manifest.log;
-        (log.clean, log.touched) = (log.clean.min(start), log.touched.min(start));
+        log.clean = log.clean.min(start);
+        log.touched = log.touched.min(start);
         let filler = self.filler_before(start).await?;
-        let cut = filler.map_or(start, |segment| segment.start);
-        let replaced = self.replace(cut..Offset::MAX, Vec::from_iter(filler)).await;
+        let from = filler.map_or(start, |segment| segment.start);
+        let replaced = self
+            .replace(from..Offset::MAX, Vec::from_iter(filler))
+            .await;
         if let Err(RemoteError::Bucket(BucketError::Missing(_) | BucketError::Corrupt { .. })) =
             replaced
         {
@@ -265,8 +275,9 @@ impl<'a> Edit<'a> {
         replaced
     }
 
-    /// Uploads a segment with one empty batch if no batch ends at `end`, as after compaction. Without
-    /// it, a reader could not get past a cut there.
+    /// Uploads a segment with one empty batch if no batch ends at `end`, as after compaction.
+    /// Without that batch, a reader could not get past `end` once the remote log is truncated
+    /// there.
     async fn filler_before(&self, end: Offset) -> Result<Option<Segment>, RemoteError> {
         let cx = self.cx;
         let id = self.local.id;
@@ -309,7 +320,8 @@ impl<'a> Edit<'a> {
             .await?)
     }
 
-    /// Does nothing if nothing has changed.
+    /// Uploads the new manifest and commits it to the metadata. Does nothing if the edit has no
+    /// changes.
     pub(super) async fn commit(self) -> Result<(), RemoteError> {
         if !self.is_changed {
             return Ok(());
@@ -317,7 +329,8 @@ impl<'a> Edit<'a> {
         let id = self.local.id;
         let replaces = self.base.version;
         let log = self.cx.bucket.put_manifest(id, self.manifest).await?;
-        // The objects may have gone to a directory that is no longer mounted.
+        // Check the ownership record again: with a `file:` bucket, the objects may have gone to a
+        // directory that is no longer mounted.
         ownership::check(self.cx).await?;
         self.cx
             .change(RemoteCommand::Commit { id, replaces, log })
@@ -325,8 +338,8 @@ impl<'a> Edit<'a> {
     }
 }
 
-/// Ends the wait of a leader whose manifest is damaged, so that clients get the local records. The
-/// caller reports the damage.
+/// Unblocks a leader that waits to verify a damaged manifest, so that clients get at least the
+/// local records. The caller reports the damage.
 async fn serve_without_history(
     cx: &Context,
     local: &LedLog,
@@ -354,16 +367,18 @@ fn is_blocking(local: &LedLog) -> bool {
         .is_some_and(|remote| remote.verification == Verification::Blocking)
 }
 
-/// Returns whether records have left the local log that the metadata does not account for. That was
-/// before the uploads began, or the controllers were restored from an older copy.
+/// Returns whether the local log starts above the end of the remote log in the metadata. Either the
+/// records between were deleted before uploads began, or the controllers were restored from an
+/// older copy and have forgotten their upload.
 pub(super) fn may_be_forgotten(local: &LedLog) -> bool {
     local
         .remote
         .is_some_and(|remote| remote.log.end < local.local_start)
 }
 
-/// Commits the newest manifest in the bucket, if controllers that were restored from an older copy
-/// have forgotten it. Fails with a transient error afterwards.
+/// Commits the newest manifest in the bucket to the metadata, if controllers that were restored
+/// from an older copy have forgotten it. After adopting a manifest, returns a transient error so
+/// that the caller starts over.
 pub(super) async fn adopt_newer(
     cx: &Context,
     local: &LedLog,
@@ -371,7 +386,8 @@ pub(super) async fn adopt_newer(
 ) -> Result<(), RemoteError> {
     let id = local.id;
     let newest = cx.bucket.newest_manifest(local.id).await?;
-    // Those of an earlier era are from the future that a takeover has abandoned.
+    // Ignore manifests of an earlier owner epoch: they belong to the history that a takeover has
+    // abandoned.
     let floor = base.version.max(names::owner_epoch_start(
         cx.owner_epoch().unwrap_or(u64::MAX),
     ));
@@ -389,7 +405,8 @@ pub(super) async fn adopt_newer(
             },
         )
         .await?;
-    // Without uploads, only tiering explains why the local log lacks records that were not deleted.
+    // If uploads are off, adopt the manifest only if the metadata already has one, or the log was
+    // tiered: only then does the bucket have records that left the local log without being deleted.
     let settings = cx.broker.topic_settings(&cx.broker.image(), &local.topic);
     let is_wanted = settings.is_uploaded
         || base.manifest.is_some()
@@ -408,7 +425,8 @@ pub(super) async fn adopt_newer(
             .await?;
         return Err(has_changed());
     }
-    // Its records from the local start on may be another leader's.
+    // Drop the manifest's segments from the local log start on, because they may hold another
+    // leader's records.
     let mut edit = Edit {
         cx,
         local,
@@ -422,9 +440,11 @@ pub(super) async fn adopt_newer(
     Err(has_changed())
 }
 
-/// Returns whether the first leader after a quorum recovery goes on from a manifest as it is.
+/// Returns whether the first leader after a quorum recovery can adopt the manifest `found`
+/// unchanged, and continue from its end.
 fn may_continue(local: &LedLog, found: &Manifest) -> bool {
-    // Another recovery, from the wrong disks, has skipped as many epochs as this one.
+    // A quorum recovery skips many leader epochs, so a manifest from before it is far behind. A
+    // manifest with a similar epoch comes from another recovery, made from the wrong disks.
     let is_before_recovery =
         local.leader_epoch.get() - found.log.leader_epoch.get() > MISSED_CHANGES_MAX / 2;
     // As in an election, the log from the later epoch wins.
@@ -433,8 +453,8 @@ fn may_continue(local: &LedLog, found: &Manifest) -> bool {
     is_before_recovery && (is_longer || local.continues(&found.epochs, found.log.end))
 }
 
-/// Returns the end of the last of `chunk`'s batches within `offsets`, and an empty batch that ends with
-/// `offsets`. `None` if those two ends are the same.
+/// Creates an empty batch that fills the gap between the last batch of `chunk` within `offsets` and
+/// the end of `offsets`. Returns the start of the gap and the batch, or `None` if there is no gap.
 fn filler(chunk: &[u8], offsets: Range<Offset>) -> Option<(Offset, Vec<u8>)> {
     let headers = || {
         batches(chunk)
@@ -465,7 +485,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_in_a_gap_gets_an_empty_batch_that_ends_there() {
+    fn truncating_in_an_offset_gap_adds_an_empty_batch_that_ends_at_the_truncation_point() {
         let offset = Offset::saturating;
         let batch = |at| {
             let mut builder = BatchBuilder::new(0);

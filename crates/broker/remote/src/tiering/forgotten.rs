@@ -1,5 +1,5 @@
-//! Finds the remote logs of topics that the metadata does not show as tiered, because the controllers
-//! were restored from a copy that is older than that config.
+//! Finds the remote logs of topics that the metadata does not show as tiered, because the
+//! controllers were restored from a copy made before tiering was enabled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,8 @@ pub(crate) async fn run(cx: &Context) {
     }
 }
 
-/// Goes on after an error in one partition, and returns the first.
+/// Looks in the bucket for forgotten manifests of the partitions that this broker has begun to
+/// lead. Continues after an error in one partition, and returns the first error.
 async fn check_new_leaders(cx: &Context, checked: &mut Checked) -> Result<(), RemoteError> {
     checked.retain(|id, _| cx.broker.leads(*id));
     let image = cx.broker.image();

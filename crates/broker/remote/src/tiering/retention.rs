@@ -1,4 +1,5 @@
-//! Moves the log start offset of uploaded partitions. That takes a commit, but no write to the bucket.
+//! Advances the log start offset of uploaded partitions. This needs a metadata change, but no write
+//! to the bucket.
 
 use ottla_broker::{LedLog, TopicSettings};
 use ottla_metadata::RemoteCommand;
@@ -9,7 +10,8 @@ use crate::{
     source::{bytes_in, remote_log},
 };
 
-/// Returns a higher log start offset, if the local log or the end of tiering calls for one.
+/// Returns a higher log start offset if the leader's local retention has expired records, or if
+/// tiering was turned off and the remote records are to be dropped.
 pub(super) fn local_start(log: &LedLog, settings: &TopicSettings) -> Option<Offset> {
     let remote = log.remote?;
     let start = if settings.drops_history(&remote.log) {
