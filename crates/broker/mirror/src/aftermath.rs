@@ -16,17 +16,17 @@ use crate::{
 const FETCH_BYTES: i32 = 1 << 20;
 const GROUPS_MAX: usize = 100;
 
-/// What the source's groups have done since the promotion.
+/// Tracks the offset commits that consumer groups have made on the source since the promotion.
 #[derive(Default)]
 pub(crate) struct Aftermath {
     /// How far each partition of `__consumer_offsets` has been read.
     positions: BTreeMap<i32, Offset>,
-    /// Those that have committed an offset of a promoted topic.
+    /// The groups that have committed an offset for a promoted topic on the source.
     groups: BTreeSet<String>,
 }
 
 impl Aftermath {
-    /// Reports the records, topics and commits that only the source has.
+    /// Adds to `problems` the records, topics and offset commits that exist only on the source.
     pub(crate) async fn report(
         &mut self,
         source: &Source,
@@ -48,7 +48,9 @@ impl Aftermath {
         read
     }
 
-    /// Reads one more fetch of each partition. A transaction's offsets show through its records.
+    /// Reads the next batches of each partition of the source's `__consumer_offsets`, and notes the
+    /// groups that commit offsets for promoted topics. Transactional offset commits are not tracked
+    /// here, because the records that their transactions write are reported instead.
     async fn read_commits(
         &mut self,
         source: &Source,
@@ -106,7 +108,7 @@ impl Aftermath {
     }
 }
 
-/// Returns a problem for each promoted topic that has more records on the source.
+/// Returns a problem for each promoted topic that has records on the source which were not copied.
 async fn stray_writes(
     source: &Source,
     listing: &Listing,

@@ -18,7 +18,7 @@ pub type DescribedConfigs =
 
 /// A client of the source: an [`Admin`] in production, and a second cluster in the simulator.
 ///
-/// Each method has the results and errors of the method of [`Admin`] with its name, and its own timeout.
+/// Each method behaves like the [`Admin`] method of the same name, and applies its own timeout.
 #[async_trait::async_trait]
 pub trait SourceClient: Send + Sync {
     async fn describe_topics(&self, names: Option<&[&str]>) -> Result<Metadata, AdminError>;

@@ -1,12 +1,12 @@
 //! Compares the committed content of a partition with the source's, if the source had compacted some
 //! of the records before they were copied.
 //!
-//! Such a copy can have missed a tombstone or a marker. Nothing in the fetched batches shows that, so
-//! both logs are read whole.
+//! Such a copy may have missed a tombstone or a transaction marker. The fetched batches do not show
+//! that, so both logs are read in full.
 //!
 //! # Invariant
-//! No cut passes over such records before the two sides were found equal (guarantee
-//! `consistent-mirror`).
+//! The mirror's consistent cut does not move past such records until both logs were found equal
+//! (guarantee `consistent-mirror`).
 
 use std::{collections::BTreeMap, hash::RandomState, time::Duration};
 
@@ -30,18 +30,23 @@ use crate::{
     topics::{COPY_AGAIN, local_name},
 };
 
-/// About 100 MiB for each of the two tables. A partition with more keys is read several times.
+/// The maximum number of keys in each of the two compared tables, about 100 MiB per table. A
+/// partition with more keys is read in several passes.
 const ENTRIES_MAX: usize = 2 << 20;
 const FETCH_BYTES: i32 = 4 << 20;
-/// Of compressed batches, for one job of the pool that all partitions share.
+/// How many bytes of batches, before decompression, one job decodes. The jobs run on the I/O pool
+/// that all partitions share, so each must be short.
 const DECODE_BYTES: usize = 64 << 10;
-/// For how long a comparison holds up the compacted topics of a mirror that has had a cut.
+/// How long a pending comparison may hold back the consistent cut of the other compacted topics.
+/// The limit applies only once the mirror has its first consistent cut.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// A comparison that has failed is repeated after this multiple of its duration.
+/// After a failed comparison, the next attempt waits this many times as long as the failed attempt
+/// took.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The comparisons that the cuts wait for. They run beside the rounds, so that no other partition waits.
+/// The log comparisons that the next consistent cut waits for. They run concurrently with the
+/// mirror's rounds, so that they delay no other partition.
 #[derive(Default)]
 pub(crate) struct Comparisons(Mutex<BTreeMap<PartitionId, Comparison>>);
 
@@ -49,9 +54,10 @@ pub(crate) struct Comparisons(Mutex<BTreeMap<PartitionId, Comparison>>);
 struct Comparison {
     id: PartitionId,
     partition: TopicPartition,
-    /// The copy's high watermark before the comparison. It says nothing of compacted records beyond that.
+    /// The copy's high watermark when the comparison was requested. Compacted records that were
+    /// copied beyond this offset need a new comparison.
     copied: Offset,
-    /// Since when the cut of the partition has waited for this or an earlier comparison.
+    /// Since when the partition's consistent cut has waited for this comparison or an earlier one.
     needed_at: Instant,
     not_before: Instant,
     state: State,
@@ -61,21 +67,21 @@ struct Comparison {
 enum State {
     Due,
     Failed(MirrorError),
-    /// The record at this offset counts on only one side. A tombstone or marker that expires during the
-    /// comparison looks the same, but only once.
+    /// The record at this offset is visible to consumers on only one side. A tombstone or marker
+    /// that expires during the comparison has the same effect, so the comparison is repeated.
     Suspect(i64),
+    /// Two comparisons in a row found a difference at this offset.
     Differs(i64),
     /// Both sides have the same content up to this offset.
     Equal(Offset),
 }
 
 impl Comparisons {
-    /// Asks for the comparisons that the round needs, and adds their results to it and to `status`.
+    /// Schedules the comparisons that this round needs. Adds their results to the round's limits,
+    /// and to `status`.
     pub(crate) fn apply(&self, round: &mut Round<'_>, status: &mut MirrorStatus) {
-        let (mut all, has_had_cut) = (
-            self.0.lock(),
-            round.image.mirror_cut(round.name).copied_at.is_some(),
-        );
+        let mut all = self.0.lock();
+        let has_had_cut = round.image.mirror_cut(round.name).copied_at.is_some();
         all.retain(|id, _| round.view.partitions.contains_key(id));
         for (&id, partition) in round.view.partitions {
             let Some(own) = round.copy.partitions.get(&id) else {
@@ -91,9 +97,10 @@ impl Comparisons {
                 all.remove(&id);
                 continue;
             }
-            if all.get(&id).is_none_or(|known| known.copied < own.touched)
-                && own.touched <= own.high_watermark
-            {
+            let is_covered = all
+                .get(&id)
+                .is_some_and(|known| own.touched <= known.copied);
+            if !is_covered && own.touched <= own.high_watermark {
                 let needed_at = all
                     .get(&id)
                     .map_or_else(|| round.cx.now(), |known| known.needed_at);
@@ -124,7 +131,7 @@ impl Comparisons {
         }
     }
 
-    /// Compares one partition at a time, until it is dropped.
+    /// Runs the scheduled comparisons, one partition at a time, until the future is dropped.
     pub(crate) async fn run(&self, cx: &Context, options: &MirrorOptions) {
         loop {
             cx.sleep(POLL_INTERVAL).await;
@@ -167,7 +174,8 @@ impl Comparisons {
     }
 }
 
-/// Adds the state of the comparison of partition `name` to `status`, and returns what it means for the cut.
+/// Adds the state of the comparison of partition `name` to `status`, and returns how that state
+/// limits the partition's next consistent cut.
 fn report(name: &str, state: Option<&State>, is_late: bool, status: &mut MirrorStatus) -> Limit {
     match state {
         Some(State::Equal(end)) => Limit::NotBefore(*end),
@@ -225,7 +233,9 @@ impl Comparison {
         Ok(State::Equal(end))
     }
 
-    /// Reads up to the source's present end, because it removes records in favor of any later ones.
+    /// Loads the source's log into `table`, up to its current high watermark, because compaction
+    /// may have removed a record in favor of any later record. Returns `None` if the keys do not
+    /// fit.
     async fn load_source(
         &self,
         cx: &Context,
@@ -266,7 +276,8 @@ impl Comparison {
         let mut read_at = cx.now();
         while table.end() < end {
             match member::read_copy(cx, self.id, table.end()..end).await {
-                // It has not caught up yet, or changes its leader.
+                // Retry for a while: the copy may not have caught up yet, or its leader may be
+                // changing.
                 Err(_) if cx.now() < read_at + PATIENCE => cx.sleep(POLL_INTERVAL).await,
                 bytes => {
                     let Some(more) = add(cx, table, bytes?, end).await? else {
@@ -281,7 +292,8 @@ impl Comparison {
     }
 }
 
-/// Adds the next batches of a log that goes on to `end`. Returns `None` if the keys do not fit.
+/// Adds `bytes`, the next batches of a log that ends at `end`, to `table`. Returns `None` if the
+/// keys do not fit.
 async fn add(
     cx: &Context,
     mut table: Table,
@@ -307,9 +319,11 @@ async fn add(
             }
         };
     }
-    (before < table.end() || end <= before)
-        .then_some(Some(table))
-        .ok_or_else(unreadable)
+    let is_stuck = table.end() <= before && before < end;
+    if is_stuck {
+        return Err(unreadable());
+    }
+    Ok(Some(table))
 }
 
 /// Takes whole batches from the front, until they reach [`DECODE_BYTES`].
@@ -329,7 +343,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_comparison_is_a_problem_and_holds_up_no_other_table() {
+    fn a_slow_comparison_is_reported_and_stops_holding_back_other_partitions() {
         let mut status = MirrorStatus::default();
         assert!(
             report("t-0", Some(&State::Due), false, &mut status) == Limit::NotBefore(Offset::MAX)

@@ -1,4 +1,4 @@
-//! What the tasks of one broker share.
+//! The state that the mirror tasks of one broker share, and their error type.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ use crate::{
 };
 
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A failure is reported only if it lasts longer than a failover.
+/// A failure is reported as a problem only after this time, which is longer than a leader failover.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 const CHANGE_BYTES: usize = 1 << 20;
 
@@ -33,7 +33,7 @@ pub enum MirrorError {
     /// A node is down, or something has changed meanwhile. The next attempt may work.
     #[error("{0}")]
     Interrupted(String),
-    /// It needs an operator.
+    /// Retrying will not help until an operator intervenes.
     #[error("{0}")]
     Refused(String),
 }
@@ -46,11 +46,13 @@ impl MirrorError {
         ))
     }
 
-    /// Describes a failed request to the source. `action` follows "cannot".
+    /// Classifies a failed request to the source. The message reads "cannot {action} on the
+    /// source".
     pub(crate) fn of_source(action: &str, error: &AdminError) -> MirrorError {
         let text = format!("cannot {action} on the source: {error}");
         match error {
-            // The message of Kafka 4.3.1 is a dump of the request, and differs each time.
+            // Report only the error code: the message of Kafka 4.3.1 is a dump of the request, and
+            // differs each time.
             AdminError::Rejected(rejection)
                 if rejection.code == ottla_client::ErrorCode::ClusterAuthorizationFailed =>
             {
@@ -87,7 +89,8 @@ pub trait Host: Send + Sync + 'static {
     }
 }
 
-/// When a fetch of each partition last worked, or else why they fail and since when.
+/// The fetch state of each partition: the time of the last successful fetch and `None`, or the time
+/// at which fetches began to fail and the reason.
 pub(crate) type Fetches = BTreeMap<PartitionId, (Instant, Option<Fault>)>;
 
 pub(crate) struct Context {
@@ -97,11 +100,11 @@ pub(crate) struct Context {
     pub(crate) transactions: Handle<TxnCoordinator>,
     pub(crate) host: Box<dyn Host>,
     pub(crate) fetches: Mutex<Fetches>,
-    /// Of the mirrors that this broker runs.
+    /// The latest status of each mirror whose rounds this broker runs, by mirror name.
     pub(crate) statuses: Mutex<BTreeMap<String, MirrorStatus>>,
 }
 
-/// Returns how many of the first items go into one command.
+/// Returns how many of `items`, from the first on, fit in one controller command of about 1 MiB.
 pub(crate) fn fitting<T: serde::Serialize>(items: &[T]) -> usize {
     let mut bytes = 0;
     let fits = |item: &&T| {
@@ -130,7 +133,8 @@ impl Context {
             .ok()
     }
 
-    /// Commits a change, and waits until this broker's metadata has it.
+    /// Commits a change to the mirror through the controller, and waits until this broker's
+    /// metadata includes it.
     pub(crate) async fn change(
         &self,
         name: &str,

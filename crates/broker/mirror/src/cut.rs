@@ -1,5 +1,5 @@
-//! Commits a reading as the cut of the whole mirror, once the copy has it (guarantee
-//! `consistent-mirror`).
+//! Commits a reading of the source's offsets as the mirror's consistent cut, once the copy has all
+//! records up to those offsets (guarantee `consistent-mirror`).
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ use crate::{
     topics::{SourceView, Uncopied},
 };
 
-/// A cut that changes no offset is committed only this often.
+/// How often a consistent cut is committed if only its time, and no offset, has changed.
 const UNCHANGED_MS: u64 = 30_000;
 
-/// What one round knows of both sides.
+/// What one round of the mirror's control loop knows about the source and the copy.
 pub(crate) struct Round<'a> {
     pub(crate) cx: &'a Context,
     pub(crate) name: &'a str,
@@ -29,15 +29,17 @@ pub(crate) struct Round<'a> {
     pub(crate) limits: BTreeMap<PartitionId, Limit>,
 }
 
-/// What keeps a partition from some readings, even if it has their records.
+/// A reason why a partition cannot be part of a consistent cut, even if its copy has the records.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Limit {
-    /// Its content is known to be the source's only if it is cut here or later.
+    /// The partition is known to match the source only in a consistent cut at or above this offset.
     NotBefore(Offset),
+    /// The partition's consistent cut cannot advance until a problem is solved.
     Stuck,
 }
 
-/// The readings since the last whole cut, oldest first, each with its number.
+/// The readings of the source's offsets since the last consistent cut of the whole mirror, oldest
+/// first, each with its sequence number.
 #[derive(Default)]
 pub(crate) struct Readings(Vec<(u64, Reading)>);
 
@@ -46,6 +48,7 @@ impl Round<'_> {
         self.image.mirror_bounds(id).unwrap_or_default()
     }
 
+    /// Returns whether the copy of partition `id` has reached its end offset in `reading`.
     pub(crate) fn reach(&self, id: PartitionId, reading: &Reading) -> Reach {
         let least = match self.limits.get(&id) {
             Some(Limit::Stuck) => return Reach::Stuck,
@@ -54,29 +57,32 @@ impl Round<'_> {
         };
         let bounds = self.bounds(id);
         let copy = self.copy;
-        // The partition may have skipped a gap since the reading, or have gone ahead by itself.
+        // Since the reading, the partition's bounds may have moved: its start past records that the
+        // source deleted, or its end in a consistent cut of only some partitions.
         let end = reading
             .end(id)
             .filter(|end| bounds.start <= *end)
             .map(|end| end.max(bounds.end));
-        if end.is_some_and(|end| {
+        let has_reached = end.is_some_and(|end| {
             least <= end
                 && copy.has(id, end, reading.ended_at)
                 && !copy.is_compacted_beyond(id, end)
-        }) {
-            Reach::Reached
-        } else if copy
+        });
+        let has_fault = copy
             .partitions
             .get(&id)
-            .is_some_and(|own| own.fault.is_some())
-        {
+            .is_some_and(|own| own.fault.is_some());
+        if has_reached {
+            Reach::Reached
+        } else if has_fault {
             Reach::Stuck
         } else {
             Reach::Behind
         }
     }
 
-    /// Commits new bounds, unless nothing would change. Returns the version of the cut.
+    /// Commits the bounds that `next` returns as the new consistent cut, unless nothing would
+    /// change. Returns the version of the current consistent cut.
     pub(crate) async fn commit(
         &self,
         time: WallClockMs,
@@ -106,8 +112,8 @@ impl Readings {
         self.0.iter().map(|(_, reading)| reading)
     }
 
-    /// Adds the newest, and thins out the others to about one for each doubling of their age. So a
-    /// partition finds one that it has reached, however far it lags.
+    /// Adds the newest reading, and thins out the older readings to about one for each doubling of
+    /// their age. So a lagging partition still finds a reading that it has reached.
     pub(crate) fn push(&mut self, reading: Reading) {
         let next = self.0.last().map_or(0, |(number, _)| number + 1);
         self.0
@@ -115,7 +121,8 @@ impl Readings {
         self.0.push((next, reading));
     }
 
-    /// Commits the newest reading that all partitions have. Returns it, with the version of the cut.
+    /// Commits the newest reading that all partitions have reached as the consistent cut. Returns
+    /// the version of that consistent cut and the reading, or `None` if there is no such reading.
     pub(crate) async fn commit_whole(
         &mut self,
         round: &Round<'_>,
@@ -137,7 +144,7 @@ impl Readings {
         };
         let next = |id, old: Bounds| match round.copy.partitions.get(&id) {
             _ if present.contains_key(&id) => reading.bounds(id, old),
-            // Of a topic that the source no longer has, all that was copied stays.
+            // The source no longer has this topic, so keep everything that was copied.
             Some(own) => Bounds {
                 end: old.end.max(own.high_watermark),
                 ..old

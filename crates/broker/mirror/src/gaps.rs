@@ -1,4 +1,5 @@
-//! Describes what the source has removed before it was copied, until an operator accepts that.
+//! Describes the gaps in a mirror: data that the source removed before it was copied. A gap is
+//! reported until an operator accepts it.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,8 @@ use ottla_metadata::{Gap, Image};
 
 use crate::topics::COPY_AGAIN;
 
-/// Returns the problems for the gaps of a mirror, each with its remedy. This needs no source.
+/// Returns a message with a remedy for each gap in a mirror. Only the metadata is read, so this
+/// works while the source is down.
 pub fn gap_problems(image: &Image, mirror: &str) -> BTreeSet<String> {
     let accept = format!("`ottla mirror accept-gaps {mirror}`");
     let problem = |topic: &str, gap: &Gap| match gap {

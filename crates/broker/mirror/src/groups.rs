@@ -1,5 +1,5 @@
-//! Replays the copies of the source's coordinator topics up to the last cut, and has this cluster's
-//! coordinators store the result.
+//! Replays the copies of the source's coordinator topics up to the last consistent cut, and has
+//! this cluster's coordinators store the resulting offsets and transactional ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,23 +18,34 @@ use crate::{
     source::{Offsets, Partitions, is_data, partitions},
 };
 
-/// Bounds the size of a call, and its duration.
+/// The maximum number of groups or transactional ids in one call to a coordinator's broker, which
+/// bounds the size and duration of the call.
 const ITEMS_PER_CALL: usize = 256;
 
+/// The source's groups and transactional ids, and how far they have been imported.
 #[derive(Default)]
 pub(crate) struct Groups {
     state: SourceState,
+    /// How far each copied coordinator partition has been replayed.
     positions: Offsets,
-    /// The copies whose groups have been imported. A new one gets those that were replayed before.
+    /// The partition count of each mirrored topic at the last import. When this changes, all
+    /// offsets are imported again, so that a new partition gets the offsets that were replayed
+    /// earlier.
     topics: BTreeMap<TopicId, usize>,
-    /// The copies that the source had in the last round. The others keep their groups' offsets.
+    /// The mirrored topics that the source still had in the last round. For any other topic, groups
+    /// keep their offsets here even if the source deletes them.
     present: BTreeSet<TopicId>,
     skipped: BTreeMap<String, Skipped>,
-    /// The groups that were further on the source than the cut, with the end that they wait for.
+    /// The committed offsets that were beyond the consistent cut on the source, and were therefore
+    /// capped here. Each is imported again once the consistent cut reaches the source's offset.
     held_offsets: BTreeMap<OffsetKey, Awaited>,
+    /// The share group states that were capped at the consistent cut, and are imported again once
+    /// it reaches the source's position.
     held_shares: BTreeMap<(String, PartitionId), Awaited>,
 }
 
+/// The offset that a partition's consistent cut must reach before a capped position is imported in
+/// full.
 #[derive(Clone, Copy)]
 struct Awaited {
     id: PartitionId,
@@ -42,7 +53,8 @@ struct Awaited {
 }
 
 impl Groups {
-    /// Returns the source's state at the cut of the last successful [`Groups::replay`].
+    /// Returns the source's coordinator state as of the consistent cut that [`Groups::replay`] last
+    /// reached.
     pub(crate) fn state(&self) -> &SourceState {
         &self.state
     }
@@ -55,7 +67,8 @@ impl Groups {
         })
     }
 
-    /// Returns a group that has moved in a mirrored topic since the last call that succeeded.
+    /// Imports the group offsets that have changed up to the last consistent cut. Returns one of
+    /// the groups whose offsets in a mirrored topic changed since the last successful call, if any.
     pub(crate) async fn sync(
         &mut self,
         cx: &Context,
@@ -86,8 +99,9 @@ impl Groups {
         self.import(cx, mirror, image).await
     }
 
-    /// Imports everything for a promotion. Returns the transactions that its leaders must commit, and
-    /// the highest producer id.
+    /// Imports all groups and transactional ids for a promotion. `is_final` means a planned
+    /// promotion. Returns the open transactions that the partition leaders must commit, and the
+    /// source's highest transactional producer id.
     pub(crate) async fn finish(
         &mut self,
         cx: &Context,
@@ -136,7 +150,7 @@ impl Groups {
         Ok((committed, ids.max()))
     }
 
-    /// Has the groups imported again whose position the cut has reached.
+    /// Schedules another import of the capped offsets that the consistent cut has now reached.
     fn release_held(&mut self, image: &Image) {
         fn reached<K: Clone>(held: &BTreeMap<K, Awaited>, image: &Image) -> Vec<K> {
             let reached = held.iter().filter(|(_, awaited)| {
@@ -154,7 +168,8 @@ impl Groups {
             .extend(reached(&self.held_shares, image));
     }
 
-    /// Says so if some of the source's state did not fit in memory.
+    /// Returns a problem message if some of the source's groups or transactional ids did not fit in
+    /// memory.
     pub(crate) fn overflow(&self) -> Option<String> {
         let id = self.state.dropped.as_ref()?;
         Some(format!(
@@ -190,7 +205,8 @@ impl Groups {
         mirror: &str,
         image: &Image,
     ) -> Result<(), MirrorError> {
-        // A copy that was deleted may have had records that the source has lost.
+        // Start over if the copy of a coordinator topic was deleted: that copy may have had records
+        // that the source has lost.
         if self
             .positions
             .keys()
@@ -252,7 +268,8 @@ impl Groups {
         Ok(moved)
     }
 
-    /// Returns the changes in mirrored partitions. No offset is beyond the cut.
+    /// Returns the changed offsets and share group states of mirrored partitions, by group. Offsets
+    /// beyond the consistent cut are capped at it.
     fn changes(&mut self, mirror: &str, image: &Image) -> BTreeMap<String, GroupImport> {
         let topics = image
             .topics_of_mirror(mirror)
@@ -264,14 +281,11 @@ impl Groups {
             by_source_id.insert(topic.source_id, topic_id);
         }
         let end_of = |topic_id, partition| {
-            Some(
-                image
-                    .mirror_bounds(PartitionId {
-                        topic_id,
-                        partition,
-                    })?
-                    .end,
-            )
+            let id = PartitionId {
+                topic_id,
+                partition,
+            };
+            image.mirror_bounds(id).map(|bounds| bounds.end)
         };
         let mut groups = BTreeMap::<String, GroupImport>::new();
         for key @ (group_id, name, partition) in &self.state.changed_offsets {
@@ -282,7 +296,7 @@ impl Groups {
             let Some(end) = end_of(topic_id, *partition).map(Offset::get) else {
                 continue;
             };
-            // The offset may be of an earlier topic with this name.
+            // Ignore an offset that was committed for an earlier topic with the same name.
             let value = self
                 .state
                 .offset(key)
@@ -339,7 +353,8 @@ impl Groups {
     }
 }
 
-/// Has every coordinator move its groups back to the cut. Fails if one may have been left out.
+/// Has every group coordinator move offsets that are beyond the consistent cut back to it. Fails if
+/// a coordinator moved meanwhile, because its groups may have been missed.
 async fn rewind(cx: &Context, mirror: &str) -> Result<(), MirrorError> {
     let coordinators = || {
         let image = cx.broker.image();

@@ -42,7 +42,8 @@ pub(crate) enum ImportError {
     Group(GroupError),
 }
 
-/// Fails only if another attempt may work, so that no group or id holds up the others.
+/// Stores groups and transactional ids in this broker's coordinators, and returns those that were
+/// skipped. Fails only if a retry may succeed, so that one rejected group does not block the rest.
 pub(crate) async fn store(
     cx: &Context,
     groups: Vec<GroupImport>,
@@ -92,7 +93,8 @@ async fn import_group(
                 "a group cannot get its offsets while it has members here: {id}"
             ))
         }
-        // It has members, or is of another type.
+        // The group is in use on this cluster: it has members or offsets of its own, or another
+        // type.
         Ok(false)
         | Err(
             GroupError::UnknownMemberId
@@ -134,8 +136,9 @@ fn commit(group_id: &str, topics: Vec<CommitTopic>) -> CommitRequest {
     }
 }
 
-/// Returns false if a client of this cluster has committed one of the offsets.
-/// Sets `is_behind` if the group has never committed an offset here that differs from the source's.
+/// Stores a group's offsets from the source. Returns false if an offset was kept because a client
+/// of this cluster committed it. Sets `is_behind` if an offset to store is missing here, or was
+/// mirrored with another value.
 async fn import_offsets(
     cx: &Context,
     group: &GroupImport,
@@ -195,7 +198,8 @@ async fn import_offsets(
     Ok(is_whole)
 }
 
-/// Returns false if a consumer of this cluster has read one of the partitions.
+/// Stores a share group's state from the source. Returns false if a partition's state was kept
+/// because a consumer of this cluster has read that partition.
 async fn import_shares(
     cx: &Context,
     group: &GroupImport,
@@ -213,7 +217,8 @@ async fn import_shares(
     let mut runs = BTreeMap::new();
     let mut is_whole = true;
     for (id, share) in &group.shares {
-        // A leader stores its epoch when it loads the state.
+        // A nonzero leader epoch shows local use, because a partition leader stores its epoch when
+        // it loads the share state for a consumer.
         if own
             .get(id)
             .is_some_and(|state| state.leader_epoch > LeaderEpoch::ZERO)
@@ -232,10 +237,12 @@ async fn import_shares(
     Ok(is_whole)
 }
 
-/// Lowers the offsets beyond the cut, with which a group would skip the records that replace the lost
-/// ones. Members of a group see the truncation themselves (KIP-320).
+/// Lowers committed offsets that are beyond the consistent cut. A forced promotion truncates the
+/// logs there, so such a group would skip the new records. Active members of a group detect the
+/// truncation themselves (KIP-320).
 ///
-/// Each partition has its own write, which is no larger than one that the group has made itself.
+/// Each partition's offset is written separately, so that no write is larger than the group's own
+/// commits.
 pub(crate) async fn rewind(cx: &Context, mirror: &str) -> Result<(), ImportError> {
     let image = cx.broker.image();
     let forced = MirrorState::Promoting(PromotionMode::Forced);
@@ -262,7 +269,8 @@ pub(crate) async fn rewind(cx: &Context, mirror: &str) -> Result<(), ImportError
     results.try_collect().await
 }
 
-/// Returns where a partition is cut, if it is a copy of this mirror.
+/// Returns a partition's end offset in the consistent cut, or `None` if the partition does not
+/// belong to this mirror.
 fn cut_of(image: &Image, mirror: &str, topic: &str, partition: PartitionIndex) -> Option<i64> {
     let topic_id = *image.topic_ids.get(topic)?;
     let bounds = image.mirror_bounds(PartitionId {
@@ -272,8 +280,9 @@ fn cut_of(image: &Image, mirror: &str, topic: &str, partition: PartitionIndex) -
     (image.mirrored.get(&topic_id)?.mirror == mirror).then_some(bounds.end.get())
 }
 
-/// Fails while a transaction could still commit an offset beyond the cut. The coordinators accept no
-/// more of those, so that ends with the transaction's timeout.
+/// Fails while an open transaction could still commit a group offset beyond the consistent cut. The
+/// coordinators accept no new offsets of that kind, so the failure ends at the latest when the
+/// transaction times out.
 async fn check_pending_offsets(cx: &Context, mirror: &str) -> Result<(), ImportError> {
     let image = cx.broker.image();
     let mirror = mirror.to_owned();
@@ -302,8 +311,9 @@ async fn check_pending_offsets(cx: &Context, mirror: &str) -> Result<(), ImportE
     })
 }
 
-/// Loads the share partitions that were reset beyond the cut and never read. That gives them a leader
-/// epoch of the copy, by which the first leader after the promotion knows to move them back.
+/// Loads the share partitions that were reset to an offset beyond the consistent cut and never
+/// read. Loading stores the copy's leader epoch in their state, from which the first leader after
+/// the promotion knows that it must move them back.
 async fn load_shares(
     cx: &Context,
     mirror: &str,

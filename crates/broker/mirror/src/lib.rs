@@ -1,15 +1,17 @@
 //! Copies another cluster through the client protocol, and promotes the copy (ADR 50).
 //!
-//! Every broker pulls the partitions that it leads (`pull.rs`). One broker also runs each mirror's
-//! rounds (`runner.rs`): it follows the source's topics and settings, commits consistent cuts, imports
-//! the groups as of those, and carries out a promotion.
+//! Every broker fetches the mirrored partitions that it leads (`pull.rs`). One broker also runs
+//! each mirror's control loop, in rounds (`runner.rs`). It follows the source's topics and
+//! settings, commits consistent cuts, imports the groups' offsets as of the last consistent cut,
+//! and carries out a promotion. A consistent cut is one end offset per partition, chosen so that
+//! every transaction is whole or absent.
 //!
 //! Every task uses the broker's clock and a [`Host`], so the simulator runs the same code.
 //!
 //! # Invariants
 //! * The source is only read.
-//! * Log starts and group offsets follow the source only as far as the last cut, to which a forced
-//!   promotion returns (guarantee `consistent-mirror`).
+//! * Log start offsets and group offsets follow the source only as far as the last consistent cut,
+//!   to which a forced promotion returns (guarantee `consistent-mirror`).
 //!
 //! Start with [`Mirrors`].
 

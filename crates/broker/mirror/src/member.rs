@@ -20,7 +20,8 @@ use crate::{
     source::partitions,
 };
 
-/// For how long a fetch may go to a former leader of the source, to which a good copy has diverged.
+/// How long a divergence must last before it is reported. Until then, fetches may be going to a
+/// former leader on the source, whose stale log makes a correct copy look diverged.
 const STALE_BROKER_TIME: Duration = Duration::from_secs(5);
 const COMMIT_WAIT: Duration = Duration::from_secs(3);
 const COMMIT_POLL: Duration = Duration::from_millis(50);
@@ -38,7 +39,8 @@ pub(crate) async fn call(cx: &Context, broker: BrokerId, call: Call) -> Result<R
         .map_err(|reason| MirrorError::Interrupted(format!("broker {broker}: {reason}")))
 }
 
-/// Returns the progress of the partitions whose leader responds in its current epoch.
+/// Asks all brokers for the progress of a mirror's partitions. Leaves out a partition whose leader
+/// does not respond, or responds with an outdated leader epoch.
 pub(crate) async fn progress(cx: &Context, mirror: &str) -> BTreeMap<PartitionId, Progress> {
     let image = cx.broker.image();
     let ask = |broker| call(cx, broker, Call::Progress(mirror.to_owned()));
@@ -171,12 +173,12 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError>
     }
 }
 
-/// Waits until this broker's coordinators show every offset that they have accepted so far, so that none
-/// takes effect after the rewind.
+/// Waits until this broker's group coordinators have applied every offset commit that they have
+/// accepted so far, so that no such commit takes effect after the rewind.
 async fn await_earlier_commits(cx: &Context) -> Result<(), ImportError> {
     let image = cx.broker.image();
     let own = cx.broker.broker_id();
-    // A replica that is still taking over counts too.
+    // Include the coordinator partitions for which this broker is still becoming the leader.
     let mut ids = cx.groups.topic().replicas_on(&image, own);
     ids.retain(|id| {
         image
@@ -184,7 +186,8 @@ async fn await_earlier_commits(cx: &Context) -> Result<(), ImportError> {
             .is_some_and(|record| record.leader() == Some(own))
     });
     let wait = async {
-        // The writes pass the coordinators, and then the shards.
+        // An offset commit passes through the coordinator and then a shard, so wait for both in
+        // that order before reading the log end offsets.
         cx.groups.applied().await.ok()?;
         cx.broker.wait_for_views(&ids).await;
         let end = |id: &PartitionId| Some((*id, cx.broker.led_log(*id)?.log_end_offset));
@@ -203,7 +206,7 @@ async fn await_earlier_commits(cx: &Context) -> Result<(), ImportError> {
 
 fn own_progress(cx: &Context, mirror: &str) -> Vec<Progress> {
     let ids = partitions(&cx.broker.image(), mirror, |_| true).into_keys();
-    // With the lock, the logs are those of the fetches that it shows.
+    // Hold the lock while reading the logs, so that their offsets match the recorded fetch results.
     let mut fetches = cx.fetches.lock();
     let logs = Vec::from_iter(ids.filter_map(|id| cx.broker.led_log(id)));
     fetches.retain(|id, _| cx.broker.leads(*id));
@@ -241,11 +244,13 @@ async fn read(cx: &Context, id: PartitionId, offsets: Range<Offset>) -> Result<B
         .await?)
 }
 
-/// Returns what an operator is told of a fault that has lasted for `age`.
+/// Returns the fault to report after `fault` has lasted for `age`. Recent faults are hidden or
+/// softened, because they may pass.
 fn reported_fault(fault: Fault, age: Duration) -> Option<Fault> {
     match fault {
         Fault::Failing(_) if age <= PATIENCE => None,
-        // That holds the cut too, but nobody is told to delete the copy.
+        // Report a recent divergence as `OutOfRange`, which also holds back the consistent cut, but
+        // does not advise the operator to delete the copy.
         Fault::Broken(_) if age <= STALE_BROKER_TIME => Some(Fault::OutOfRange),
         fault => Some(fault),
     }
@@ -256,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_counts_as_diverged_only_once_no_former_leader_of_the_source_can_have_said_so() {
+    fn a_divergence_is_reported_only_once_it_cannot_come_from_a_former_source_leader() {
         let diverged = Fault::Broken("diverged".to_owned());
         let after = |seconds| reported_fault(diverged.clone(), Duration::from_secs(seconds));
         assert_eq!(after(4), Some(Fault::OutOfRange));

@@ -139,7 +139,8 @@ fn decode_group(group: proto::GroupImport) -> Result<GroupImport, Malformed> {
     })?;
     let shares = convert::each(group.shares, |import| {
         let state = match import.state {
-            // A slice would keep the whole call in memory for as long as the state.
+            // Copy the bytes: a slice would keep the whole request in memory for as long as the
+            // share state exists.
             Some(state) => Some((
                 convert::offset(state.start_offset)?,
                 state.runs.to_vec().into(),

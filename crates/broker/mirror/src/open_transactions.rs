@@ -1,10 +1,11 @@
 //! Notices that a gap in the source may hide the marker of a transaction that is open in the copy
 //! (guarantee `consistent-mirror`).
 //!
-//! The producer's next marker would then commit records that may have been aborted. In version 1 of the
-//! transaction protocol no batch shows that. But the source removes a marker only `delete.retention.ms`
-//! after the last record of its transaction. Its configs at that time are not known for certain, so they
-//! only decide whether the copy stops, or goes on with a gap that an operator has to judge.
+//! If the copy missed a marker, the producer's next marker would commit records that may have been
+//! aborted. In version 1 of the transaction protocol, no batch reveals a missed marker. But the
+//! source removes a marker only `delete.retention.ms` after the last record of its transaction. The
+//! source's configs at that time are not known for certain, so the age of a transaction only
+//! decides whether copying stops, or continues with a gap that an operator must accept.
 
 use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
@@ -22,12 +23,14 @@ use crate::{
     source::{Mark, Source, is_data},
 };
 
-/// For how long the other partitions of a fetch wait while recent transactions are looked up. The rest
-/// count as missing.
+/// The time limit for looking up recent transactions on the source, during which the other
+/// partitions of the fetch wait. The markers of transactions that were not checked count as
+/// possibly missing.
 const RECENT_CHECKS_TIME: Duration = Duration::from_secs(2);
 
-/// Returns `None` if every offset from `from` on is in a batch, other than a marker's empty one. Otherwise
-/// returns the producers that have a marker before the first such gap.
+/// Looks for the first gap in the `fetched` batches from offset `from` on: skipped offsets, or a
+/// marker that compaction has emptied. Returns the producers that have a marker before that gap, or
+/// `None` if there is no gap.
 pub(crate) fn ended_before_gap(mut from: Offset, fetched: &[u8]) -> Option<BTreeSet<i64>> {
     let mut ended = BTreeSet::new();
     for (header, _) in batches(fetched).map_while(Result::ok) {
@@ -41,8 +44,9 @@ pub(crate) fn ended_before_gap(mut from: Offset, fetched: &[u8]) -> Option<BTree
     None
 }
 
-/// Fails, or records a gap, unless the source still has the marker of each open transaction that has not
-/// `ended`. Call it after a fetch that returned a gap, and before its batches are appended.
+/// Checks that the source still has the marker of each transaction that is open in the copy, except
+/// for the producers in `ended`. Otherwise fails, or records a gap for the operator. Call this
+/// after a fetch that returned a gap, before its batches are appended.
 pub(crate) async fn check_markers(
     cx: &Context,
     source: &Source,
@@ -74,7 +78,8 @@ pub(crate) async fn check_markers(
     open.sort_by_key(|producer| producer.last_timestamp);
     for producer in open {
         let is_recent = producer.last_timestamp >= horizon;
-        // Of the source's own state only the last record of each key counts, and that is compared.
+        // Skip recent transactions in a coordinator topic: only the last record of each key matters
+        // there, and the log comparison checks those records.
         if is_recent && !is_data(&partition.topic) {
             break;
         }
@@ -86,12 +91,14 @@ pub(crate) async fn check_markers(
             .read(&topic, partition, start, 1)
             .await
             .map_err(failing)?;
-        // A cleaner keeps a producer's last batch without its records, which holds no marker back.
+        // A log cleaner keeps a producer's last batch even when all its records are removed. Such
+        // an empty batch does not keep the cleaner from removing the marker.
         let own = cx.broker.read_batches(id, epoch, start..Offset::MAX).await;
         let was_empty =
             BatchHeader::parse(&own.map_err(failing)?).is_ok_and(|own| own.record_count == 0);
         let is_kept = BatchHeader::parse(&theirs.batches).is_ok_and(|header| {
-            // Ottla's cleaner turns committed records into plain ones, which still hold their marker back.
+            // The batch need not be transactional: Ottla's cleaner rewrites committed batches as
+            // non-transactional, but keeps their marker as long as they have records.
             header.first_offset() <= start
                 && header.producer_id == producer.producer_id.get()
                 && (header.record_count > 0 || (was_empty && header.attributes.is_transactional()))

@@ -1,8 +1,9 @@
-//! Moves the cut of some partitions while that of the whole mirror waits (guarantee
-//! `consistent-mirror`).
+//! Advances the consistent cut of some partitions while other partitions keep the whole mirror from
+//! advancing (guarantee `consistent-mirror`).
 //!
-//! [`Ties`] decides which. The time of the cut and the log starts stay, because they must hold for
-//! the partitions and groups that stay too.
+//! [`Ties`] decides which partitions may advance. The time of the consistent cut and the log start
+//! offsets do not change, because they must also be valid for the partitions and groups that stay
+//! behind.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -28,21 +29,24 @@ use crate::{
     source::{Offsets, step_of},
 };
 
-/// For how long a round looks for the first transactions in partitions.
+/// How long one round may scan partitions for their first transactional batch.
 const SCAN_TIME: Duration = Duration::from_secs(1);
 
-/// What is known of the transactions since the last whole cut.
+/// The transactions and group offsets seen since the last consistent cut of the whole mirror. They
+/// determine which partitions must advance together.
 #[derive(Default)]
 pub(crate) struct PartialCuts {
     ties: Ties<TopicPartition>,
-    /// How far the coordinators' topics were searched, if beyond the cut.
+    /// How far each coordinator partition has been searched, if that is beyond the consistent cut.
     searched: Offsets,
-    /// The partitions whose cut has reached a transaction of which `ties` knows nothing.
+    /// The partitions that cannot advance because their next batch belongs to a transaction that
+    /// `ties` does not know.
     at_transaction: BTreeSet<PartitionId>,
 }
 
 impl PartialCuts {
-    /// `state` must be that of the round's cut.
+    /// Starts from `state`, which must be the source's coordinator state at the round's consistent
+    /// cut.
     pub(crate) fn new(round: &Round<'_>, state: &SourceState) -> PartialCuts {
         let mut cuts = PartialCuts::default();
         let name = StateTopic::Transactions.name();
@@ -62,7 +66,8 @@ impl PartialCuts {
         cuts
     }
 
-    /// Moves each partition to the newest reading that it may. `time` is that of the last whole cut.
+    /// Advances each partition's consistent cut to the newest reading that its transactions allow.
+    /// `time` is the time of the last consistent cut of the whole mirror.
     pub(crate) async fn commit(
         &mut self,
         round: &Round<'_>,
@@ -101,7 +106,8 @@ impl PartialCuts {
             .map(drop)
     }
 
-    /// Adds the transactions up to a reading. Returns `None` if the copy will soon have them.
+    /// Adds the source's transactions up to `reading` to `ties`. Returns `None` if the copy of the
+    /// transaction log has not reached the reading yet.
     async fn search(
         &mut self,
         round: &Round<'_>,
@@ -117,7 +123,8 @@ impl PartialCuts {
         );
         let from =
             |searched: &Offsets, id| searched.get(&id).copied().unwrap_or(round.bounds(id).end);
-        // Compaction removes the records that name a transaction's partitions.
+        // The transactions are unknown if the transaction log is stuck or was compacted, because
+        // compaction removes the records that name a transaction's partitions.
         let is_lost = |id| {
             round.reach(id, reading) == Reach::Stuck
                 || round.copy.is_compacted_beyond(id, from(&self.searched, id))
@@ -143,7 +150,8 @@ impl PartialCuts {
         Ok(Some(Transactions::Known))
     }
 
-    /// Adds the positions up to a reading, in the partitions that have reached it.
+    /// Adds the groups' offset commits up to `reading` to `ties`, from the coordinator partitions
+    /// whose copy has reached the reading.
     async fn search_groups(
         &mut self,
         round: &Round<'_>,
@@ -190,7 +198,8 @@ impl PartialCuts {
         );
     }
 
-    /// Moves partitions towards `ends`, in turns, as far as their batches are in no transaction.
+    /// Advances each partition's bounds in `next` towards its offset in `ends`, up to its first
+    /// transactional batch. Partitions are scanned round-robin.
     async fn scan(
         &mut self,
         round: &Round<'_>,
@@ -198,7 +207,8 @@ impl PartialCuts {
         next: &mut BTreeMap<PartitionId, Bounds>,
     ) {
         let mut turns = VecDeque::from_iter(ends);
-        // The time may be over before all have had a turn.
+        // Start with the partitions that are furthest behind, because the time may run out before
+        // all are scanned.
         turns
             .make_contiguous()
             .sort_by_key(|(id, end)| next[id].end.since(*end));
@@ -225,7 +235,7 @@ impl PartialCuts {
     }
 }
 
-/// Describes all partitions of the source that are to be copied.
+/// Describes each source partition that is to be copied, as input for [`Ties::plan`].
 fn candidates(round: &Round<'_>, reading: &Reading) -> BTreeMap<TopicPartition, Candidate> {
     let present = round
         .view
@@ -260,7 +270,8 @@ fn candidates(round: &Round<'_>, reading: &Reading) -> BTreeMap<TopicPartition, 
     uncopied.chain(present).map(describe).collect()
 }
 
-/// Returns how far towards a reading a partition has all of the source's batches.
+/// Returns the offset, at most the end in `reading`, up to which the copy has all of the source's
+/// batches. `None` if the copy is faulty or was compacted beyond the consistent cut.
 fn copied_end(round: &Round<'_>, id: PartitionId, reading: &Reading) -> Option<Offset> {
     let end = reading
         .end(id)?
@@ -269,7 +280,8 @@ fn copied_end(round: &Round<'_>, id: PartitionId, reading: &Reading) -> Option<O
         .then_some(end)
 }
 
-/// Moves the cut of a partition without an open transaction.
+/// Advances the end and the last stable offset of a partition that has no open transaction.
 fn extend(bounds: &mut Bounds, end: Offset) {
-    (bounds.stable, bounds.end) = (end.max(bounds.stable), end.max(bounds.end));
+    bounds.stable = end.max(bounds.stable);
+    bounds.end = end.max(bounds.end);
 }

@@ -1,8 +1,8 @@
 //! Notices a compaction of the source that has removed no record.
 //!
-//! Ottla's cleaner turns committed batches into plain ones, so a cut between such a batch and its marker
-//! would commit a part of a transaction (guarantee `consistent-mirror`). Only the marker shows that
-//! the batch was rewritten.
+//! Ottla's cleaner rewrites committed batches as non-transactional ("plain") batches. A consistent
+//! cut between such a batch and its marker would commit only a part of the transaction (guarantee
+//! `consistent-mirror`). Only the marker reveals that the batch was rewritten.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ use crate::context::Context;
 const PRODUCERS_MAX: usize = 1_024;
 const READS_MAX: usize = 32;
 
-/// The producers that have had batches outside transactions since a copy last caught up.
+/// The producers that have written non-transactional batches since the copy last caught up with the
+/// source. `Any` stands for too many producers, or unknown ones.
 pub(crate) enum PlainProducers {
     Known(BTreeSet<i64>),
     Any,
@@ -27,7 +28,8 @@ impl Default for PlainProducers {
 }
 
 impl PlainProducers {
-    /// Reads them from a copy that ends at `end`, for a leader that starts to fetch it.
+    /// Collects the producers of non-transactional batches between the consistent cut and `end`,
+    /// the end of the copy. A new leader calls this before it starts to fetch.
     pub(crate) async fn beyond_cut(
         cx: &Context,
         id: PartitionId,
@@ -55,7 +57,8 @@ impl PlainProducers {
         matches!(self, Self::Known(ids) if ids.is_empty())
     }
 
-    /// Adds the next batch, and returns whether it is the marker of one of these producers.
+    /// Records the next batch, and returns whether it is a transaction marker from a producer with
+    /// an earlier non-transactional batch, which shows that the source was compacted.
     pub(crate) fn shows_compaction(&mut self, header: &BatchHeader) -> bool {
         let id = header.producer_id;
         let attributes = header.attributes;

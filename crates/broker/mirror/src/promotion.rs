@@ -1,4 +1,4 @@
-//! The steps of a promotion that concern the source and the last cut.
+//! The steps of a promotion that concern the source and the last consistent cut.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -21,8 +21,8 @@ use crate::{
 
 const COMPARISONS_AT_A_TIME: usize = 16;
 
-/// Compares the last batch of each partition with the source's. All others were checked when they were
-/// appended: by their CRC, and by the leader epoch of their predecessor.
+/// Compares the last batch of each partition with the source's. Earlier batches were checked when
+/// they were appended: by their CRC, and by the leader epoch of the batch before them.
 pub(crate) async fn verify(
     cx: &Context,
     image: &Image,
@@ -73,7 +73,8 @@ async fn compare(
     }
 }
 
-/// Imports the source's groups and transactional ids as of the last cut, and makes the topics writable.
+/// Imports the source's groups and transactional ids as of the last consistent cut, and makes the
+/// topics writable.
 pub(crate) async fn promote(
     cx: &Context,
     name: &str,
@@ -109,7 +110,8 @@ pub(crate) async fn promote(
     Ok(())
 }
 
-/// Fails if a partition has lost records below the cut, as by an unclean election.
+/// Fails if a partition has lost records below the consistent cut, for example in an unclean
+/// election.
 async fn check_copy_has_cut(cx: &Context, name: &str, image: &Image) -> Result<(), MirrorError> {
     let progress = member::progress(cx, name).await;
     let is_short = |own: &&Progress| {
@@ -127,6 +129,8 @@ async fn check_copy_has_cut(cx: &Context, name: &str, image: &Image) -> Result<(
     )))
 }
 
+/// Sets each partition's end to its high watermark, for a promotion that accepts an incomplete
+/// copy.
 async fn cut_at_ends(cx: &Context, name: &str, mirror: &Mirror) -> Result<(), MirrorError> {
     let image = cx.broker.image();
     let progress = member::progress(cx, name).await;

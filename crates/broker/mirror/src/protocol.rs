@@ -1,4 +1,5 @@
-//! The calls between the broker that runs a mirror and the others. `messages.rs` encodes them.
+//! The calls from the broker that runs a mirror's rounds to the other brokers. `messages.rs`
+//! encodes them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,14 +17,15 @@ pub(crate) enum Call {
     Progress(String),
     /// Asks a leader for some of the committed batches in a range.
     Read(PartitionId, Offset, Offset),
-    /// Has a coordinator store state as of the cut with this version, unless there is a later one.
+    /// Asks the broker's coordinators to store state as of the consistent cut with this `version`.
+    /// Fails if there is a newer consistent cut.
     Import {
         mirror: String,
         version: u64,
         groups: Vec<GroupImport>,
         producers: Vec<ImportProducer>,
     },
-    /// Moves the groups that have read beyond this mirror's cut back to it.
+    /// Moves group offsets that are beyond the named mirror's consistent cut back to that cut.
     Rewind(String),
     Status,
 }
@@ -42,7 +44,7 @@ pub(crate) enum Reply {
 pub(crate) enum Skipped {
     /// The group has committed here, and keeps its own offsets.
     InUse,
-    /// With a message. It holds up a planned promotion.
+    /// The coordinator rejected the state, with this message. This blocks a planned promotion.
     Refused(String),
 }
 
@@ -52,9 +54,10 @@ pub(crate) struct Progress {
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) high_watermark: Offset,
     pub(crate) log_end_offset: Offset,
-    /// Compaction may have removed records in favor of others below this offset.
+    /// Below this offset, compaction may have removed records in favor of later records.
     pub(crate) touched: Offset,
-    /// The time since a fetch showed that the source's log continues the copy, if the last one did.
+    /// The time since the last fetch, which showed that the source's log continues the copy. `None`
+    /// if the last fetch failed.
     pub(crate) matched_ago: Option<Duration>,
     pub(crate) fault: Option<Fault>,
 }
@@ -66,15 +69,17 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Returns whether the copy has the records that the source had below `end` at `read_at`. Without a
-    /// later fetch, the offsets could be those of records that have replaced the copy's.
+    /// Returns whether the copy has the records that the source had below `end` at the time
+    /// `read_at`. This needs a successful fetch after `read_at`: otherwise the source could have
+    /// replaced the copy's records with other records at the same offsets.
     pub(crate) fn has(&self, id: PartitionId, end: Offset, read_at: Instant) -> bool {
         let matched_ago = self.partitions.get(&id).and_then(|own| own.matched_ago);
         self.is_continued(id, end)
             && matched_ago.is_some_and(|ago| ago < self.asked_at.saturating_duration_since(read_at))
     }
 
-    /// Returns whether the records below `end` are committed here, and the source is not known to lack them.
+    /// Returns whether the copy's records below `end` are committed, and no fetch has shown that
+    /// the source's log diverges from the copy or is out of its range.
     pub(crate) fn is_continued(&self, id: PartitionId, end: Offset) -> bool {
         self.partitions.get(&id).is_some_and(|own| {
             own.high_watermark >= end && matches!(own.fault, None | Some(Fault::Failing(_)))
@@ -88,21 +93,24 @@ impl Snapshot {
     }
 }
 
+/// Why a mirrored partition cannot be fetched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// The source's log begins after the copy's end, or ends before it.
     OutOfRange,
     /// The copy cannot be continued, for this reason.
     Broken(String),
+    /// The fetch failed for this reason, and a retry may succeed.
     Failing(String),
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupImport {
     pub(crate) group_id: String,
-    /// `None` deletes an offset.
+    /// The group's committed offsets by topic and partition. `None` deletes an offset.
     pub(crate) offsets: Vec<(String, PartitionIndex, Option<SourceOffset>)>,
-    /// A start offset and the encoded state after it. `None` deletes them.
+    /// The share group's start offset and encoded delivery state for each partition. `None` deletes
+    /// the partition's state.
     pub(crate) shares: Vec<(PartitionId, Option<(Offset, Bytes)>)>,
 }
 
@@ -113,17 +121,17 @@ pub(crate) struct SourceOffset {
     pub(crate) metadata: String,
 }
 
-/// What the last round of a mirror has found.
+/// The state of a mirror as of the last round of its control loop.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MirrorStatus {
     pub topics: Vec<TopicLag>,
     /// When the source was in the state that a forced promotion would return to.
     pub cut_time: Option<WallClockMs>,
-    /// What holds up a promotion, or has interrupted the round.
+    /// What a promotion is waiting for, or the transient error that interrupted the last round.
     pub waiting_for: Option<String>,
-    /// What needs an operator.
+    /// Messages about problems that need an operator.
     pub problems: Vec<String>,
-    /// What is not copied, or works otherwise here.
+    /// Messages about what is not copied, or behaves differently on this cluster.
     pub notices: Vec<String>,
 }
 
@@ -137,8 +145,9 @@ pub struct TopicLag {
 }
 
 impl MirrorStatus {
-    /// Returns the age of the last cut: what a forced promotion would lose if the source failed `now`.
-    /// It is unknown if a clock has put the cut in the future.
+    /// Returns the age of the last consistent cut in milliseconds: the writes that a forced
+    /// promotion would lose if the source failed `now`. `None` if there is no consistent cut, or
+    /// clock skew puts it more than 2 s in the future.
     pub fn lag_ms(&self, now: WallClockMs) -> Option<u64> {
         let age = now.0.saturating_sub(self.cut_time?.0);
         (age > -CLOCK_SKEW_MS).then_some(age.max(0).unsigned_abs())

@@ -1,8 +1,9 @@
 //! Fetches the mirrored partitions that this broker leads, with one request per source broker.
 //!
 //! # Invariant
-//! Each fetch names the epoch of the copy's last batch, so a source that has diverged gives no records.
-//! A source on an old copy of its disk reuses epochs, so after any failure that batch is compared first.
+//! Each fetch names the leader epoch of the copy's last batch, so a source that has diverged
+//! returns no records. A source that was restarted from an old copy of its disk reuses leader
+//! epochs, so after any failure the last batch itself is compared with the source's first.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -36,20 +37,22 @@ const PARTITION_BYTES: u64 = 4 << 20;
 /// A partition is not fetched while this many of its appends wait for the followers.
 const UNCOMMITTED_MAX: usize = 4;
 const WAIT: Duration = Duration::from_millis(250);
-/// The wait while a partition is left out, which may be ready soon.
+/// The fetch wait time while a partition is held back, so that the partition can soon join a fetch
+/// again.
 const SHORT_WAIT: Duration = Duration::from_millis(5);
 const RETRY: Duration = Duration::from_millis(200);
 const BROKEN_RETRY: Duration = Duration::from_secs(2);
 
-/// The state of a partition that is not being fetched.
+/// The fetch position of one mirrored partition.
 struct Cursor {
     leader_epoch: LeaderEpoch,
     position: LogPosition,
-    /// The ends of the latest appends.
+    /// The end offsets of the latest appends, which may still wait for the followers.
     appended: VecDeque<Offset>,
-    /// Whether `position` is the copy's last offset, and not its end.
+    /// Whether `position` is the copy's last offset instead of its end offset, so that the next
+    /// fetch returns the last batch again for comparison.
     overlaps: bool,
-    /// `None` if the topic is not compacted.
+    /// The producers with recent non-transactional batches. `None` if the topic is not compacted.
     plain: Option<PlainProducers>,
 }
 
@@ -60,7 +63,8 @@ impl Cursor {
             .is_some_and(|record| record.leader_epoch() == self.leader_epoch)
     }
 
-    /// Returns whether the partition must get no cut, because a later marker may show that it was compacted.
+    /// Returns whether the partition must stay out of a consistent cut, because a transaction
+    /// marker that is yet to be fetched may show that the source compacted the copied batches.
     fn is_in_doubt(&self) -> bool {
         self.plain.as_ref().is_some_and(|plain| !plain.is_empty())
     }
@@ -71,8 +75,9 @@ struct Puller<'a> {
     name: &'a str,
     source: &'a Source,
     leaders: Arc<Metadata>,
-    /// Whether the source's leaders have to be looked up, and the earliest time for it.
+    /// Whether the source's partition leaders must be looked up again.
     is_lost: bool,
+    /// The earliest time for the next lookup of the source's partition leaders.
     look_up_at: Instant,
     idle: BTreeMap<PartitionId, Cursor>,
     in_flight: BTreeMap<BrokerId, Vec<PartitionId>>,
@@ -81,20 +86,28 @@ struct Puller<'a> {
     /// This broker's part of the throttle, in bytes per second.
     rate: Option<u64>,
     meter: RateMeter,
-    /// The origin of the meter's times.
+    /// The instant from which the times given to `meter` are measured.
     started: Instant,
+    /// Counts the calls of [`Puller::take_ready`], to vary which partition comes first in a fetch.
     turn: usize,
 }
 
-/// The partitions that can go on, and the bytes that were fetched.
-type Fetched = (BrokerId, Vec<(PartitionId, Cursor)>, usize);
+/// The outcome of one fetch request to a source broker.
+struct Fetched {
+    leader: BrokerId,
+    /// The partitions that can be fetched again at once.
+    cursors: Vec<(PartitionId, Cursor)>,
+    /// The size of the fetched batches.
+    bytes: usize,
+}
 
-/// Runs until it is dropped.
+/// Fetches the partitions of mirror `name` that this broker leads, until the future is dropped.
 pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
     let source = loop {
         match Source::open(cx, options) {
             Ok(source) => break source,
-            // A key store may be missing on this broker only.
+            // Report the error for each partition, because it may affect only this broker, as a
+            // missing key store does.
             Err(error) => {
                 let led = partitions(&cx.broker.image(), name, |_| true).into_keys();
                 led.for_each(|id| set_fault(cx, id, Some(Fault::Failing(error.to_string()))));
@@ -147,7 +160,8 @@ pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
 }
 
 impl<'a> Puller<'a> {
-    /// Takes up the partitions that this broker has begun to lead, or whose last fetch has failed.
+    /// Creates cursors for the partitions that this broker has begun to lead, or whose last fetch
+    /// failed.
     fn adopt(&mut self) {
         let now = self.cx.now();
         let broker = &self.cx.broker;
@@ -237,7 +251,8 @@ impl<'a> Puller<'a> {
         }
     }
 
-    /// Returns a fetch for each source broker that has none, and whether a partition was held back.
+    /// Takes the partitions to fetch next, grouped by the source brokers that have no fetch in
+    /// flight. Also returns whether a partition was held back by the throttle or by slow followers.
     fn take_ready(&mut self) -> (BTreeMap<BrokerId, Vec<(PartitionId, Cursor)>>, bool) {
         let mut ready = BTreeMap::<_, Vec<_>>::new();
         let mut is_holding = false;
@@ -261,7 +276,8 @@ impl<'a> Puller<'a> {
         }
         self.turn = self.turn.wrapping_add(1);
         for (leader, cursors) in &mut ready {
-            // The first partitions can fill a response, so all get to be first.
+            // Rotate the order, because the first partitions can fill a response and starve the
+            // rest.
             let first = self.turn.wrapping_mul(0x9e37_79b9) % cursors.len();
             cursors.rotate_left(first);
             self.in_flight
@@ -282,11 +298,17 @@ impl<'a> Puller<'a> {
         }
     }
 
-    fn on_fetched(&mut self, (leader, cursors, bytes): Fetched) {
+    fn on_fetched(&mut self, fetched: Fetched) {
+        let Fetched {
+            leader,
+            cursors,
+            bytes,
+        } = fetched;
         let now = self.cx.now();
         let image = self.cx.broker.image();
-        // A deleted copy must not share a fetch with its successor. Kafka 4.3 responds only once for a
-        // partition that a request names twice, so one of the two would get the other's records.
+        // Drop the cursors of deleted topics, so that a recreated topic does not appear twice in a
+        // fetch. Kafka 4.3 responds only once for a partition that a request names twice, so one
+        // cursor would get the other's records.
         self.idle.extend(
             cursors
                 .into_iter()
@@ -325,7 +347,11 @@ async fn fetch(
             cursors
                 .iter()
                 .for_each(|&(id, _)| set_fault(cx, id, Some(fault.clone())));
-            return (leader, Vec::new(), 0);
+            return Fetched {
+                leader,
+                cursors: Vec::new(),
+                bytes: 0,
+            };
         }
     };
     let bytes = results.iter().flatten().map(|log| log.batches.len()).sum();
@@ -355,15 +381,16 @@ async fn fetch(
             }
             goes_on.then_some((id, cursor))
         });
-    (
+    let cursors = join_all(appends).await.into_iter().flatten().collect();
+    Fetched {
         leader,
-        join_all(appends).await.into_iter().flatten().collect(),
+        cursors,
         bytes,
-    )
+    }
 }
 
-/// Moves a cursor from the copy's last offset to its end, with the epoch of the last batch. Fails if the
-/// source has another batch there.
+/// Compares the copy's last batch with the source's, then moves the cursor to the end of the copy.
+/// Fails if the source has a different batch at that offset.
 async fn pass_last_batch(
     cx: &Context,
     id: PartitionId,
@@ -400,7 +427,8 @@ async fn pass_last_batch(
     Ok(())
 }
 
-/// Allows for compaction, which rewrites a batch on either side.
+/// Returns whether two headers belong to the same batch. Their CRCs may differ if compaction has
+/// rewritten the batch on either side.
 pub(crate) fn is_same_batch(own: &BatchHeader, theirs: &BatchHeader) -> bool {
     let identity = |header: &BatchHeader| {
         (
@@ -410,8 +438,8 @@ pub(crate) fn is_same_batch(own: &BatchHeader, theirs: &BatchHeader) -> bool {
             header.producer_id,
         )
     };
-    let is_rewritten = (own.attributes, own.record_count)
-        != (theirs.attributes, theirs.record_count)
+    let is_rewritten = own.attributes != theirs.attributes
+        || own.record_count != theirs.record_count
         || own.attributes.has_delete_horizon()
         || own.record_count <= own.last_offset_delta;
     identity(own) == identity(theirs) && (own.crc == theirs.crc || is_rewritten)
@@ -423,7 +451,8 @@ fn diverged(offset: i64) -> Fault {
     ))
 }
 
-/// Returns whether the cursor is still at the end of the local log.
+/// Appends the fetched batches to the copy. Returns whether the cursor is still at the end of the
+/// local log.
 async fn append(
     cx: &Context,
     source: &Source,
@@ -454,13 +483,13 @@ async fn append(
                 "the source has reached this leader epoch".to_owned(),
             ));
         }
-        if header.first_offset() > next
+        let was_compacted = header.first_offset() > next
             || header.record_count <= header.last_offset_delta
             || cursor
                 .plain
                 .as_mut()
-                .is_some_and(|plain| plain.shows_compaction(&header))
-        {
+                .is_some_and(|plain| plain.shows_compaction(&header));
+        if was_compacted {
             pulled.touched = Offset::saturating(log.high_watermark).max(header.next_offset());
         }
         next = header.next_offset();
@@ -511,14 +540,17 @@ fn empty(cursor: &Cursor, from: Offset) -> Pulled {
     }
 }
 
-/// Keeps a partition from getting a cut. A fault does that too, and must keep its age, because only
-/// one that lasts is reported.
+/// Forgets the partition's last successful fetch, which keeps the partition out of a consistent
+/// cut. A recorded fault has the same effect, and is kept with its age, because only lasting faults
+/// are reported.
 fn forget_success(fetches: &mut Fetches, id: PartitionId) {
     if let Some((_, None)) = fetches.get(&id) {
         fetches.remove(&id);
     }
 }
 
+/// Records the result of a fetch. A continuing fault keeps its start time, unless it has just
+/// turned into [`Fault::Broken`].
 fn set_fault(cx: &Context, id: PartitionId, fault: Option<Fault>) {
     let mut fetches = cx.fetches.lock();
     let is_broken = |fault: &Fault| matches!(fault, Fault::Broken(_));

@@ -1,8 +1,10 @@
-//! Reads end offsets at which the source could have crashed (guarantee `consistent-mirror`).
+//! Reads a consistent set of end offsets from the source: a state that a crash of the source could
+//! have left (guarantee `consistent-mirror`).
 //!
-//! They are read in the order of [`Step`], and those of the transaction log once more at the end. The
-//! source's coordinators cannot be paused, so a partition of that log counts only if no commit began or
-//! ended in it meanwhile.
+//! The end offsets are read in the order of [`Step`], and the transaction log's end offsets are
+//! read again at the end. The source's coordinators cannot be paused, so the end offset of a
+//! transaction log partition is usable only if no transaction commit began or ended in that
+//! partition meanwhile.
 
 use std::collections::BTreeSet;
 
@@ -21,28 +23,32 @@ use crate::{
 
 const ATTEMPTS_MAX: usize = 12;
 
-/// The source's offsets at one time, which wait for the copy.
+/// The source's offsets at one point in time. They become the consistent cut once the copy has
+/// reached them.
 pub(crate) struct Reading {
     pub(crate) time: WallClockMs,
     pub(crate) began_at: Instant,
     pub(crate) ended_at: Instant,
     starts: Offsets,
     stables: Offsets,
-    /// The last attempt, or after [`Reading::settle`] the best.
+    /// The last attempt to read the end offsets or, after [`Reading::settle`], the attempt that
+    /// overlapped the fewest transaction commits.
     attempt: Attempt,
     state: State,
 }
 
 struct Attempt {
     ends: Offsets,
-    /// The ends of the transaction log after the others were read.
+    /// The end offsets of the transaction log, read again after those of all other partitions.
     after: Offsets,
 }
 
 enum State {
-    /// The copy lacks the records that show which attempt counts.
+    /// The copy of the transaction log has not caught up yet, so it is unknown which attempts
+    /// overlapped a transaction commit.
     Unsettled { earlier: Vec<Attempt> },
-    /// These partitions of the transaction log had a commit during the attempt.
+    /// The best attempt is chosen. The transaction log partitions in `committing` had a transaction
+    /// commit during that attempt.
     Settled { committing: BTreeSet<PartitionId> },
 }
 
@@ -91,7 +97,8 @@ impl Reading {
         }
     }
 
-    /// Chooses the last attempt with the fewest commits, once the copy has the transaction log.
+    /// Chooses the attempt during which the fewest transaction log partitions had a commit,
+    /// preferring the latest. Does nothing until the copy of the transaction log has caught up.
     pub(crate) async fn settle(
         &mut self,
         cx: &Context,
@@ -120,7 +127,8 @@ impl Reading {
         Ok(())
     }
 
-    /// Returns `None` if the partition was not read, or its end does not count.
+    /// Returns a partition's end offset in this reading. `None` if the partition was not read, or
+    /// is a transaction log partition that may have had a commit during the reading.
     pub(crate) fn end(&self, id: PartitionId) -> Option<Offset> {
         let counts = match &self.state {
             State::Unsettled { .. } => !self.attempt.after.contains_key(&id),
@@ -129,8 +137,8 @@ impl Reading {
         self.attempt.ends.get(&id).copied().filter(|_| counts)
     }
 
-    /// Returns the offset below which a partition of the transaction log names all transactions of this
-    /// reading. `None` until the copy has those records.
+    /// Returns the offset below which a transaction log partition has the records of all
+    /// transactions in this reading. `None` until the copy has those records.
     pub(crate) fn transactions_end(&self, id: PartitionId) -> Option<Offset> {
         self.attempt
             .after
@@ -139,7 +147,8 @@ impl Reading {
             .filter(|_| matches!(self.state, State::Settled { .. }))
     }
 
-    /// Returns the bounds of a partition that moves here. It may already be further.
+    /// Returns a partition's bounds after it advances from `old` to this reading. No offset moves
+    /// backwards.
     pub(crate) fn bounds(&self, id: PartitionId, old: Bounds) -> Bounds {
         let later = |read: &Offsets, old: Offset| read.get(&id).map_or(old, |read| old.max(*read));
         Bounds {
@@ -151,6 +160,7 @@ impl Reading {
 }
 
 impl Attempt {
+    /// Returns the transaction log partitions in which a commit began or ended during this attempt.
     async fn committing(&self, cx: &Context) -> Result<BTreeSet<PartitionId>, MirrorError> {
         let mut found = BTreeSet::new();
         for (&id, &after) in &self.after {

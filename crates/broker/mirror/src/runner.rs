@@ -1,4 +1,6 @@
-//! The rounds of one mirror, which the first broker runs.
+//! The control loop of one mirror, which a single broker runs. Each round follows the source's
+//! topics and settings, advances the consistent cut, imports group offsets, and promotes the mirror
+//! if that was requested.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -29,19 +31,21 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PROMOTING_INTERVAL: Duration = Duration::from_millis(400);
 /// How long nothing must have changed on the source before a planned promotion.
 const QUIET: Duration = Duration::from_secs(5);
-/// A cut of this age is a problem.
+/// A consistent cut older than this is reported as a problem.
 const STALE_MS: i64 = 60_000;
-/// Of the problems, and of the notices.
+/// The maximum number of problems, and of notices, in a mirror's status.
 const LINES_MAX: usize = 100;
-/// A line may quote a long name from the source.
+/// Status lines are truncated to this many characters, because they may quote long names from the
+/// source.
 const LINE_CHARS_MAX: usize = 1 << 10;
 
-/// What outlasts a change of the mirror's state or options.
+/// The state of a mirror's control loop that survives a change of the mirror's state or options.
 #[derive(Default)]
 pub(crate) struct Memory {
     groups: Groups,
     comparisons: Arc<Comparisons>,
-    /// The version of the last cut, and the last time at which the source was seen in its state.
+    /// The version of the last consistent cut, and the latest time at which the source's offsets
+    /// still matched that cut.
     confirmed: Option<(u64, WallClockMs)>,
 }
 
@@ -54,16 +58,19 @@ struct Runner<'a> {
     partial: Option<PartialCuts>,
     /// Since when each partition has lacked a leader, here or on the source.
     leaderless: BTreeMap<PartitionId, Instant>,
-    /// When the reading of the last whole cut began, and when the source last moved.
+    /// When the source's offsets were read for the last consistent cut of the whole mirror.
     cut_at: Option<Instant>,
+    /// The last time at which the source was seen to be in use, or the copy to be incomplete.
     moved_at: Instant,
+    /// The last group that was seen to commit offsets on the source.
     last_group: Option<String>,
     failing_since: Option<Instant>,
     settings: Synced,
     aftermath: Aftermath,
 }
 
-/// Runs until it is dropped, which must happen when `mirror` gets another state or other options.
+/// Runs the mirror's control loop until the future is dropped. The caller must drop it when
+/// `mirror` changes its state or options.
 pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, memory: &mut Memory) {
     let comparisons = Arc::clone(&memory.comparisons);
     let runner = Runner {
@@ -121,19 +128,17 @@ impl Runner<'_> {
                 MirrorState::Promoting(mode @ (PromotionMode::Forced | PromotionMode::Incomplete)),
                 _,
             ) => self.promote(mode).await,
-            // The source may be gone for good.
+            // After the promotion the source may have been shut down, so failing to connect is not
+            // an error.
             (MirrorState::Promoted, Err(_)) => Ok(()),
             (MirrorState::Promoted, Ok(source)) => {
-                if let Err(error) = self
+                let image = self.cx.broker.image();
+                let problems = &mut status.problems;
+                let reported = self
                     .aftermath
-                    .report(
-                        source,
-                        &self.cx.broker.image(),
-                        self.mirror,
-                        &mut status.problems,
-                    )
-                    .await
-                {
+                    .report(source, &image, self.mirror, problems)
+                    .await;
+                if let Err(error) = reported {
                     status
                         .notices
                         .push(format!("stray writes are not detected: {error}"));
@@ -144,7 +149,8 @@ impl Runner<'_> {
         }
     }
 
-    /// Compares the two sides, and unless the mirror is paused moves the copy towards the source.
+    /// Measures the copy's lag and, unless the mirror is paused, follows the source's changes.
+    /// Completes a planned promotion once nothing holds it up.
     async fn follow(
         &mut self,
         source: &Source,
@@ -153,33 +159,17 @@ impl Runner<'_> {
         let cx = self.cx;
         let name = self.name;
         let mirror = self.mirror;
-        let image = self.cx.broker.image();
-        let expected = Vec::from_iter(
-            image
-                .topics_of_mirror(name)
-                .map(|(_, topic)| topic.source_name.as_str()),
-        );
-        let listing = source.list(&expected).await?;
+        let before = cx.broker.image();
+        let expected = before
+            .topics_of_mirror(name)
+            .map(|(_, topic)| topic.source_name.as_str());
+        let listing = source.list(&Vec::from_iter(expected)).await?;
         let mut uncopied = topics::Uncopied::new();
         if mirror.state.is_pulling() {
             uncopied = topics::follow(cx, name, mirror, source, &listing, status).await?;
         }
-        let before = &image;
         let image = cx.broker.image();
-        // The cut must not claim topics that were deleted here, or selected, since the listing.
-        let has_same_options = image
-            .mirrors
-            .get(name)
-            .is_some_and(|now| now.options == mirror.options);
-        if !has_same_options
-            || before
-                .topics_of_mirror(name)
-                .any(|(id, _)| !image.mirrored.contains_key(&id))
-        {
-            return Err(MirrorError::Interrupted(
-                "the mirror has changed".to_owned(),
-            ));
-        }
+        self.check_unchanged(&before, &image)?;
         let all = present(&image, name, &listing);
         let ends = source.offsets(&listing.led(&all), Mark::End).await?;
         let copy = Snapshot {
@@ -187,7 +177,8 @@ impl Runner<'_> {
             partitions: member::progress(cx, name).await,
         };
         status.topics = lags(&image, name, |id| {
-            // A topic that the source has deleted has no end there.
+            // A topic that the source has deleted has no end offset there, and counts as having no
+            // lag.
             let end = ends
                 .get(&id)
                 .copied()
@@ -217,38 +208,94 @@ impl Runner<'_> {
         };
         self.find_leaderless(&mut round, &ends, status);
         self.memory.comparisons.apply(&mut round, status);
-        self.cut(&round).await?;
+        self.advance_cut(&round).await?;
 
         let image = cx.broker.image();
-        let moved = self.memory.groups.sync(cx, name, &image, &all).await;
-        let open = obstacle(&image, &all, &ends);
-        if moved != Ok(None) || open.is_some() || !round.uncopied.is_empty() {
-            self.moved_at = cx.now();
-        }
-        self.last_group = moved?.or(self.last_group.take());
+        let unfinished = self.sync_groups(&round, &image, &ends).await?;
         let stored = self.memory.groups.require_all();
         if mirror.state == MirrorState::Copying {
-            status.waiting_for = status.waiting_for.take().or(stored
-                .err()
-                .map(|error| format!("another attempt: {error}")));
+            if let Err(error) = stored {
+                status
+                    .waiting_for
+                    .get_or_insert_with(|| format!("another attempt: {error}"));
+            }
             return Ok(());
         }
         stored?;
-        let has_problems =
-            (!status.problems.is_empty()).then(|| "the problems to be solved".to_owned());
-        status.waiting_for = status
-            .waiting_for
-            .take()
-            .or(open)
-            .or(has_problems)
-            .or_else(|| self.missing_quiet());
+        if status.waiting_for.is_none() {
+            status.waiting_for = unfinished.or_else(|| self.promotion_obstacle(status));
+        }
         if status.waiting_for.is_some() {
             return Ok(());
         }
+        self.promote_as_planned(&image, view).await
+    }
+
+    /// Fails if the mirror's options changed, or one of its topics was deleted here, since the
+    /// metadata `before`. The listing of the source is then outdated, and a consistent cut based on
+    /// it would claim topics that the copy lacks.
+    fn check_unchanged(&self, before: &Image, now: &Image) -> Result<(), MirrorError> {
+        let current = now.mirrors.get(self.name);
+        let has_same_options = current.is_some_and(|mirror| mirror.options == self.mirror.options);
+        let has_all_topics = before
+            .topics_of_mirror(self.name)
+            .all(|(id, _)| now.mirrored.contains_key(&id));
+        if has_same_options && has_all_topics {
+            Ok(())
+        } else {
+            Err(MirrorError::Interrupted(
+                "the mirror has changed".to_owned(),
+            ))
+        }
+    }
+
+    /// Imports the group offsets up to the consistent cut in `image`, and notes whether the source is
+    /// still in use. Returns the writes or open transaction that a planned promotion must wait for.
+    async fn sync_groups(
+        &mut self,
+        round: &Round<'_>,
+        image: &Image,
+        ends: &Offsets,
+    ) -> Result<Option<String>, MirrorError> {
+        let all = round.view.partitions;
+        let changed_group = self
+            .memory
+            .groups
+            .sync(self.cx, self.name, image, all)
+            .await;
+        let unfinished = unfinished_writes(image, all, ends);
+        if changed_group != Ok(None) || unfinished.is_some() || !round.uncopied.is_empty() {
+            self.moved_at = self.cx.now();
+        }
+        if let Some(group) = changed_group? {
+            self.last_group = Some(group);
+        }
+        Ok(unfinished)
+    }
+
+    /// Returns what a planned promotion still waits for after the copy has caught up: problems to
+    /// be solved, or the source to stay idle for [`QUIET`].
+    fn promotion_obstacle(&self, status: &MirrorStatus) -> Option<String> {
+        if !status.problems.is_empty() {
+            return Some("the problems to be solved".to_owned());
+        }
+        self.missing_quiet()
+    }
+
+    /// Copies the source's settings one last time, verifies the copy and promotes it.
+    async fn promote_as_planned(
+        &mut self,
+        image: &Image,
+        view: topics::SourceView<'_>,
+    ) -> Result<(), MirrorError> {
         self.settings.expire();
-        self.settings.sync(cx, name, mirror, source, &listing).await;
-        self.settings.error.clone().map_or(Ok(()), Err)?;
-        promotion::verify(cx, &image, view).await?;
+        self.settings
+            .sync(self.cx, self.name, self.mirror, view.source, view.listing)
+            .await;
+        if let Some(error) = &self.settings.error {
+            return Err(error.clone());
+        }
+        promotion::verify(self.cx, image, view).await?;
         self.promote(PromotionMode::Planned).await
     }
 
@@ -266,7 +313,8 @@ impl Runner<'_> {
         })
     }
 
-    /// Reports the partitions that have lacked a leader for a while, and lets the others go on without them.
+    /// Reports the partitions that have lacked a leader for a while, and lets the other partitions'
+    /// consistent cut advance without them.
     fn find_leaderless(
         &mut self,
         round: &mut Round<'_>,
@@ -306,8 +354,9 @@ impl Runner<'_> {
         .await
     }
 
-    /// Moves the cut as far as the copy allows, and takes the next reading.
-    async fn cut(&mut self, round: &Round<'_>) -> Result<(), MirrorError> {
+    /// Advances the consistent cut as far as the copy allows, and takes the next reading of the
+    /// source's offsets.
+    async fn advance_cut(&mut self, round: &Round<'_>) -> Result<(), MirrorError> {
         let partial = self.partial.take();
         let view = round.view;
         if let Some((version, reading)) = self.readings.commit_whole(round).await? {
@@ -316,83 +365,102 @@ impl Runner<'_> {
         } else if let Some(time) = round.image.mirror_cut(self.name).time {
             let groups = &mut self.memory.groups;
             groups.replay(self.cx, self.name, round.image).await?;
-            let partial = self
-                .partial
-                .insert(partial.unwrap_or_else(|| PartialCuts::new(round, groups.state())));
+            let partial = partial.unwrap_or_else(|| PartialCuts::new(round, groups.state()));
+            let partial = self.partial.insert(partial);
             partial.commit(round, &self.readings, time).await?;
         }
-        self.readings
-            .push(Reading::take(self.cx, view.source, &view.listing.led(view.partitions)).await?);
+        let with_leader = view.listing.led(view.partitions);
+        let reading = Reading::take(self.cx, view.source, &with_leader).await?;
+        self.readings.push(reading);
         Ok(())
     }
 
+    /// Completes the `status` of a round that ended with `result`, and makes it visible to operators.
     fn publish(&mut self, mut status: MirrorStatus, result: Result<(), MirrorError>) {
         let image = self.cx.broker.image();
         let name = self.name;
-        let cut = image.mirror_cut(name);
         let error = result.err().or(self.settings.error.clone());
-        self.failing_since = error
-            .as_ref()
-            .map(|_| self.failing_since.unwrap_or_else(|| self.cx.now()));
-        let is_lasting = self
-            .failing_since
-            .is_some_and(|since| self.cx.now() - since > PATIENCE);
-        match error {
-            Some(MirrorError::Interrupted(reason)) if !is_lasting => {
-                status.waiting_for = Some(format!("another attempt: {reason}"));
-            }
-            error => status.problems.extend(error.map(|error| error.to_string())),
-        }
+        self.report_error(error, &mut status);
         if status.topics.is_empty() {
             status.topics = lags(&image, name, |_| None);
         }
-        let confirmed = self
-            .memory
-            .confirmed
-            .filter(|&(version, _)| version >= cut.version)
-            .map(|(_, time)| time);
-        status.cut_time = cut.time.map(|time| time.max(confirmed.unwrap_or(time)));
-        let copied_at = status
-            .cut_time
-            .or(cut.copied_at)
-            .filter(|_| self.mirror.state != MirrorState::Promoted);
-        if copied_at
-            .is_some_and(|time| self.cx.broker.time().timestamp.0.saturating_sub(time.0) > STALE_MS)
+        self.report_cut_time(&image, &mut status);
+        status.notices.extend(self.settings.notices.iter().cloned());
+        status.notices.extend(self.memory.groups.notices());
+        status.problems.extend(self.memory.groups.overflow());
+        limit_size(&mut status);
+
+        let mut statuses = self.cx.statuses.lock();
+        let previous_problem = statuses
+            .get(name)
+            .and_then(|before| before.problems.first());
+        match status.problems.first() {
+            None if previous_problem.is_some() => info!(mirror = name, "the mirror works again"),
+            Some(problem) if previous_problem != Some(problem) => {
+                warn!(mirror = name, problem, "the mirror has a problem")
+            }
+            _ => {}
+        }
+        statuses.insert(name.to_owned(), status);
+    }
+
+    /// Adds a round's error to `status`. A transient error becomes a problem only once it lasts.
+    fn report_error(&mut self, error: Option<MirrorError>, status: &mut MirrorStatus) {
+        let Some(error) = error else {
+            self.failing_since = None;
+            return;
+        };
+        let since = *self.failing_since.get_or_insert_with(|| self.cx.now());
+        let is_lasting = self.cx.now() - since > PATIENCE;
+        match error {
+            MirrorError::Interrupted(reason) if !is_lasting => {
+                status.waiting_for = Some(format!("another attempt: {reason}"));
+            }
+            error => status.problems.push(error.to_string()),
+        }
+    }
+
+    /// Adds the time of the last consistent cut to `status`, and a problem if that is too long ago.
+    fn report_cut_time(&self, image: &Image, status: &mut MirrorStatus) {
+        let cut = image.mirror_cut(self.name);
+        let confirmed_at = match self.memory.confirmed {
+            Some((version, time)) if version >= cut.version => Some(time),
+            _ => None,
+        };
+        status.cut_time = cut.time.map(|time| time.max(confirmed_at.unwrap_or(time)));
+        if self.mirror.state != MirrorState::Promoted
+            && let Some(copied_at) = status.cut_time.or(cut.copied_at)
+            && self
+                .cx
+                .broker
+                .time()
+                .timestamp
+                .0
+                .saturating_sub(copied_at.0)
+                > STALE_MS
         {
             status.problems.push(format!(
                 "the copy has not been complete for over {} s",
                 STALE_MS / 1_000
             ));
         }
-        status.notices.extend(self.settings.notices.iter().cloned());
-        status.notices.extend(self.memory.groups.notices());
-        status.problems.extend(self.memory.groups.overflow());
-        for lines in [&mut status.problems, &mut status.notices] {
-            let more = lines.drain(lines.len().min(LINES_MAX)..).count();
-            lines.extend((more > 0).then(|| format!("and {more} more")));
+    }
+}
+
+/// Limits the number and the length of the messages in `status`.
+fn limit_size(status: &mut MirrorStatus) {
+    for lines in [&mut status.problems, &mut status.notices] {
+        if lines.len() > LINES_MAX {
+            let more = lines.len() - LINES_MAX;
+            lines.truncate(LINES_MAX);
+            lines.push(format!("and {more} more"));
         }
-        let lines = status.problems.iter_mut().chain(&mut status.notices);
-        for line in lines.chain(&mut status.waiting_for) {
-            line.truncate(
-                line.char_indices()
-                    .nth(LINE_CHARS_MAX)
-                    .map_or(line.len(), |(index, _)| index),
-            );
+    }
+    let lines = status.problems.iter_mut().chain(&mut status.notices);
+    for line in lines.chain(&mut status.waiting_for) {
+        if let Some((end, _)) = line.char_indices().nth(LINE_CHARS_MAX) {
+            line.truncate(end);
         }
-        let mut statuses = self.cx.statuses.lock();
-        match (
-            statuses
-                .get(name)
-                .and_then(|before| before.problems.first()),
-            status.problems.first(),
-        ) {
-            (Some(_), None) => info!(mirror = name, "the mirror works again"),
-            (before, Some(problem)) if before != Some(problem) => {
-                warn!(mirror = name, problem, "the mirror has a problem")
-            }
-            _ => {}
-        }
-        statuses.insert(name.to_owned(), status);
     }
 }
 
@@ -408,8 +476,9 @@ fn present(image: &Image, mirror: &str, listing: &Listing) -> Partitions {
     all
 }
 
-/// Returns why the last cut is not the source's final state.
-fn obstacle(image: &Image, all: &Partitions, ends: &Offsets) -> Option<String> {
+/// Returns why the last consistent cut is not yet the source's final state: a partition has more
+/// records on the source, or an open transaction.
+fn unfinished_writes(image: &Image, all: &Partitions, ends: &Offsets) -> Option<String> {
     all.iter()
         .filter(|(_, partition)| is_data(&partition.topic))
         .find_map(|(id, partition)| {

@@ -1,4 +1,5 @@
-//! The entry points: the task to run, the calls of other brokers, and what operators see.
+//! The entry points of mirroring: the task that a broker runs, the handler for calls from other
+//! brokers, and the status for operators.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -30,7 +31,7 @@ use crate::{
     topics::local_name,
 };
 
-/// The least time between two looks at the metadata, which every cut changes.
+/// The minimum time between two checks of the metadata, which changes with every consistent cut.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const PROBLEMS_NAMED: usize = 10;
 
@@ -47,7 +48,7 @@ struct Running {
 }
 
 impl Mirrors {
-    /// Nothing happens until [`Mirrors::run`].
+    /// Creates the handle. No task starts until [`Mirrors::run`] is called.
     pub fn new(
         broker: BrokerHandle,
         server: Arc<ServerConfig>,
@@ -66,7 +67,8 @@ impl Mirrors {
         }))
     }
 
-    /// Starts and stops the tasks of each mirror, until it is dropped.
+    /// Starts and stops the tasks of each mirror as the metadata changes, until the future is
+    /// dropped.
     pub async fn run(&self) {
         let cx = &self.0;
         cx.broker.wait_live().await;
@@ -152,7 +154,7 @@ impl Mirrors {
         handle
     }
 
-    /// Serves a call of another broker. `None` if it is malformed.
+    /// Serves a call from another broker. Returns `None` if the call is malformed.
     pub async fn serve(self, call: MirrorCall) -> Option<MirrorReply> {
         let reply = member::serve(&self.0, call.try_into().ok()?).await;
         Some(encode_reply(reply))
@@ -161,7 +163,8 @@ impl Mirrors {
     /// Checks that the mirror `name` could run with these options, and returns the source's cluster id.
     ///
     /// # Errors
-    /// The source cannot be read, or this cluster has one of its topics from elsewhere.
+    /// Fails if the source cannot be read or is this cluster, or if this cluster already has a
+    /// topic with the name of a selected source topic.
     pub async fn check(
         &self,
         name: &str,
@@ -205,12 +208,14 @@ impl Mirrors {
         self.0.statuses.lock().clone()
     }
 
-    /// Returns whether this broker is the one that reports on all mirrors.
+    /// Returns whether this broker runs the control loops of all mirrors, and so reports their
+    /// status.
     pub fn runs_rounds(&self) -> bool {
         self.0.broker.runs_cluster_jobs(&self.0.broker.image())
     }
 
-    /// Like [`Mirrors::own_statuses`], from whichever broker runs them. Empty if that does not respond.
+    /// Returns the status of all mirrors from the broker that runs their control loops. The result
+    /// is empty if that broker does not respond.
     pub async fn statuses(&self) -> BTreeMap<String, MirrorStatus> {
         let image = self.0.broker.image();
         let Some(runner) = cluster_job_broker(&image).filter(|_| !image.mirrors.is_empty()) else {

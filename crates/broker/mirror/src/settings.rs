@@ -19,14 +19,16 @@ use crate::{
     source::{Source, is_data},
 };
 
-/// Kafka's ids of a config's source.
+/// Values of `config_source` in Kafka's DescribeConfigs response.
 const OF_TOPIC: i8 = 1;
 pub(crate) const BY_DEFAULT: i8 = 5;
 const OF_GROUP: i8 = 8;
 const RESOURCES_PER_REQUEST: usize = 200;
-/// The most ACLs that narrowing may produce: a prefix or a wildcard gives one for each topic.
+/// The maximum number of ACLs after narrowing them to the copied topics. A prefixed or wildcard ACL
+/// becomes one ACL for each topic that it matches.
 const NARROWED_ACLS_MAX: usize = 100_000;
-/// What the source's brokers set for these becomes a topic config, because applications depend on it.
+/// The topic configs that are copied even if the source's topic only inherits them from its
+/// brokers, because applications depend on their values.
 const INHERITED: [&str; 12] = [
     "cleanup.policy",
     "compression.type",
@@ -44,7 +46,8 @@ const INHERITED: [&str; 12] = [
 
 type Configs = BTreeMap<String, String>;
 
-/// What decides which of the source's settings this cluster needs. The default is an unknown cluster.
+/// The properties of this cluster that decide which of the source's settings it needs. The default
+/// value stands for an unknown cluster, as in a survey.
 #[derive(Default)]
 pub(crate) struct Target {
     defaults: Configs,
@@ -70,7 +73,8 @@ impl Target {
         }
     }
 
-    /// Returns what dead letters for `topic` would wait for, if the mirror copies `topics`.
+    /// Returns what this cluster lacks to write dead letters to `topic`, if the mirror copies
+    /// `topics`. `None` if nothing is missing.
     fn dead_letter_obstacle(&self, topic: &str, topics: &[&str]) -> Option<String> {
         let (prefix, creates) = self.server.as_ref().map_or(("dlq.", false), |server| {
             let own = GroupSettings::new(None, None, Some(&self.cluster_configs), server);
@@ -88,14 +92,15 @@ impl Target {
             Some(own) => entry.value.as_ref() != Some(own),
             None => entry.source != BY_DEFAULT,
         };
-        // These name the source's brokers.
+        // The lists of throttled replicas are never copied, because they name the source's brokers.
         !key.ends_with(".replication.throttled.replicas")
             && (entry.source == OF_TOPIC || (differs && INHERITED.contains(&key)))
     }
 }
 
-/// Returns all settings but the users, and a notice for each that is left out. `copies` are the
-/// topics that need ACLs: also those that are yet to be copied, or that the source no longer has.
+/// Returns all of the source's settings except the SCRAM users, and a notice for each setting that
+/// is left out. Configs are read for `topics`. ACLs are read for `copies`, which also includes
+/// topics that are yet to be copied, or that the source no longer has.
 pub(crate) async fn read(
     source: &Source,
     target: &Target,
@@ -151,22 +156,23 @@ pub(crate) async fn topic_configs(
     let mut notices = Vec::new();
     for (topic, entries) in describe(source, &resources).await? {
         let mut configs = Configs::new();
+        let mut skip =
+            |reason: &str| notices.push(format!("not copied for the topic {topic}: {reason}"));
         for (key, entry) in entries
             .into_iter()
             .filter(|(key, entry)| target.needs(key, entry))
         {
             let Some(value) = entry.value else { continue };
             let is_tiering = key.starts_with("remote.") || key.starts_with("local.retention.");
-            let left_out = match check_topic_config(&key, &value) {
-                Ok(()) if is_tiering && target.lacks_bucket => (key == REMOTE_STORAGE_ENABLE
-                    && value == "true")
-                    .then(|| "tiering, because this cluster has no bucket".to_owned()),
-                Ok(()) => configs.insert(key, value).and(None),
-                Err(error) => Some(error.to_string()),
-            };
-            notices.extend(
-                left_out.map(|reason| format!("not copied for the topic {topic}: {reason}")),
-            );
+            match check_topic_config(&key, &value) {
+                Ok(()) if is_tiering && target.lacks_bucket => {
+                    if key == REMOTE_STORAGE_ENABLE && value == "true" {
+                        skip("tiering, because this cluster has no bucket");
+                    }
+                }
+                Ok(()) => drop(configs.insert(key, value)),
+                Err(error) => skip(&error.to_string()),
+            }
         }
         all.insert(topic, configs);
     }
@@ -265,7 +271,7 @@ fn write_block(topic: &str) -> Acl {
     }
 }
 
-/// Returns the ACLs that a mirror with these topics is to have here.
+/// Returns the ACLs that this cluster should have for a mirror of `topics`.
 pub(crate) async fn copied_acls(
     source: &Source,
     topics: &[&str],
@@ -324,7 +330,8 @@ async fn read_acls(source: &Source, notices: &mut Vec<String>) -> Result<Vec<Acl
         acls => acls.map_err(|error| MirrorError::of_source("list the ACLs", &error))?,
     };
     for acl in acls {
-        // Operators stop the source's writers with these, and the writers then move here.
+        // Do not copy an ACL that denies all writes: operators use it to stop the producers on the
+        // source, which then move to this cluster.
         let is_block = acl == write_block(&acl.resource_name);
         match acl.validate().and(acl.check_host()) {
             Ok(()) if is_block => {

@@ -22,11 +22,12 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// A source that reads from its bucket, or throttles the mirror, can respond without records.
 const READ_ATTEMPTS: usize = 10;
 const READ_WAIT: Duration = Duration::from_millis(500);
-/// Its records describe the source's own bucket.
+/// Kafka's tiered storage metadata topic. It is never copied, because its records describe the
+/// source's own bucket.
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 
 pub(crate) type Offsets = BTreeMap<PartitionId, Offset>;
-/// The source's partition for each local one.
+/// Maps each local partition to the source partition that it copies.
 pub(crate) type Partitions = BTreeMap<PartitionId, TopicPartition>;
 
 pub(crate) struct Source {
@@ -35,7 +36,7 @@ pub(crate) struct Source {
     pattern: Option<Regex>,
 }
 
-/// The topics to copy, those of the coordinators included.
+/// The source's topics that are selected for copying, including its coordinator topics.
 pub(crate) struct Listing {
     pub(crate) cluster_id: Option<String>,
     pub(crate) topics: BTreeMap<String, Topic>,
@@ -51,7 +52,8 @@ impl Listing {
             .is_some_and(|topic| topic.id == own.source_id)
     }
 
-    /// Returns those of `partitions` that have a leader. A request for any other would time out.
+    /// Returns the `partitions` that have a leader on the source. A request for a partition without
+    /// a leader would time out.
     pub(crate) fn led<K: Clone + Ord>(
         &self,
         partitions: &BTreeMap<K, TopicPartition>,
@@ -69,24 +71,20 @@ impl Listing {
     }
 
     pub(crate) fn notices(&self) -> impl Iterator<Item = String> {
-        let all = [
-            (
-                self.is_mirror,
-                "the source has a mirror: its read-only topics lose their transactions in a forced promotion",
-            ),
-            (
-                !self.topics.keys().any(|name| is_data(name)),
-                "no topic is selected, or none may be described",
-            ),
-        ];
-        all.into_iter()
-            .filter(|&(applies, _)| applies)
-            .map(|(_, notice)| notice.to_owned())
+        let mut notices = Vec::new();
+        if self.is_mirror {
+            notices.push("the source has a mirror: its read-only topics lose their transactions in a forced promotion");
+        }
+        if !self.topics.keys().any(|name| is_data(name)) {
+            notices.push("no topic is selected, or none may be described");
+        }
+        notices.into_iter().map(str::to_owned)
     }
 }
 
 impl Source {
-    /// Connects on first use. Each broker decides for itself which files the mirror may name.
+    /// Creates a client for the source, which connects on first use. Fails if the options name a
+    /// file, such as a key store, that this broker's configuration does not allow.
     pub(crate) fn open(cx: &Context, options: &MirrorOptions) -> Result<Source, MirrorError> {
         let allowed = cx
             .server
@@ -123,7 +121,7 @@ impl Source {
                     .is_none_or(|pattern| pattern.is_match(name)))
     }
 
-    /// Fails if this is another cluster than the one that the mirror was created from.
+    /// Fails if `metadata` comes from a different cluster than the mirror's original source.
     pub(crate) fn check_identity(&self, metadata: &Metadata) -> Result<(), MirrorError> {
         match (&self.options.cluster_id, &metadata.cluster_id) {
             (Some(known), Some(found)) if known != found => Err(MirrorError::Refused(format!(
@@ -133,7 +131,8 @@ impl Source {
         }
     }
 
-    /// A topic in `expected` is left out only if it does not exist, and not if it is hidden.
+    /// Lists the source's selected topics. Fails if a topic in `expected` exists but may not be
+    /// described, so that a missing permission is not mistaken for a deletion.
     pub(crate) async fn list(&self, expected: &[&str]) -> Result<Listing, MirrorError> {
         let describe = async |names| {
             let described = self.client.describe_topics(names).await;
@@ -187,7 +186,8 @@ impl Source {
             .ok_or_else(|| MirrorError::Interrupted(format!("the source has no topic {name}")))
     }
 
-    /// Returns about `bytes` of the batches from `offset` on, and none only at the high watermark.
+    /// Fetches about `bytes` of batches from `offset` on. The result is empty only if `offset` has
+    /// reached the high watermark.
     pub(crate) async fn read(
         &self,
         topic: &Topic,
@@ -239,7 +239,8 @@ impl Source {
         Err(interrupted())
     }
 
-    /// Returns an offset for each key, or fails.
+    /// Lists the requested kind of offset for each of `partitions`. Fails if any offset is
+    /// unavailable.
     pub(crate) async fn offsets<K: Copy + Ord>(
         &self,
         partitions: &BTreeMap<K, TopicPartition>,
@@ -268,6 +269,8 @@ impl Source {
     }
 }
 
+/// Which offset of a partition to list: the log start offset, the last stable offset or the high
+/// watermark.
 #[derive(Clone, Copy)]
 pub(crate) enum Mark {
     Start,
@@ -338,7 +341,7 @@ pub(crate) fn is_data(source_name: &str) -> bool {
     StateTopic::named(source_name).is_none()
 }
 
-/// Returns when the end of a source topic is read.
+/// Returns the step of a reading in which the end offsets of this source topic are listed.
 pub(crate) fn step_of(image: &Image, source_name: &str) -> Step {
     Step::of(source_name, image.internal_topics.contains_key(source_name))
 }

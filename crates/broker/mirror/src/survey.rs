@@ -31,9 +31,9 @@ pub struct Survey {
     pub quotas: usize,
     /// The SCRAM users whose credentials can be read.
     pub users: usize,
-    /// What keeps a mirror from working.
+    /// Messages about what would keep a mirror from working.
     pub problems: Vec<String>,
-    /// What is not copied, or works otherwise here.
+    /// Messages about what would not be copied, or would behave differently on this cluster.
     pub notices: Vec<String>,
 }
 
@@ -42,14 +42,18 @@ pub struct Survey {
 pub struct SurveyedTopic {
     pub name: String,
     pub partitions: usize,
-    /// The offsets between start and end, including those that compaction has removed.
+    /// The number of offsets between the log start and the log end, including offsets that
+    /// compaction has removed.
     pub records: u64,
-    /// Of one replica on the brokers' disks; `None` without Describe on the cluster.
+    /// The size of one replica on the source's disks. `None` without the Describe permission on the
+    /// cluster.
     pub bytes: Option<u64>,
 }
 
+/// Reads a source cluster without changing it, and reports what a mirror would copy.
+///
 /// # Errors
-/// The options are invalid, or the source's topics and offsets cannot be listed.
+/// Fails if the options are invalid, or the source's topics and offsets cannot be listed.
 pub async fn survey(options: &MirrorOptions) -> Result<Survey, MirrorError> {
     let admin = connect_to_source(options)?;
     let source = Source::new(Box::new(admin.clone()), options)?;
@@ -98,7 +102,8 @@ pub async fn survey(options: &MirrorOptions) -> Result<Survey, MirrorError> {
     Ok(survey)
 }
 
-/// Returns why a broker config of the source has no counterpart, if that could change what clients see.
+/// Returns a notice if a broker config of the source does not work in Ottla, and clients could see
+/// the difference.
 fn broker_notice(name: &str, value: &str) -> Option<String> {
     let is_plugin =
         name.contains(".class") && !value.is_empty() && !value.starts_with("org.apache.kafka.");
@@ -165,7 +170,8 @@ pub(crate) async fn inspect(
     Ok((listing, survey))
 }
 
-/// Fetches the oldest batch of a partition, and returns the problem that this shows.
+/// Fetches the oldest batch of a partition as a test. Returns a problem message if the batch cannot
+/// be read.
 async fn probe(
     source: &Source,
     topic: &Topic,

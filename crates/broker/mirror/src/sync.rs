@@ -16,18 +16,28 @@ use crate::{
     users::{self, Users},
 };
 
-/// The least time between two readings, and the least multiple of their duration.
-const INTERVAL: (Duration, u32) = (Duration::from_secs(5), 50);
+/// The minimum pause between two reads of the source's settings.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The pause after a successful read of the settings is at least this many times its duration.
+const PAUSE_FACTOR: u32 = 50;
 const USERS_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The outcome of the last reading of the source's settings.
+/// The outcome of the last read of the source's settings.
 #[derive(Default)]
 pub(crate) struct Synced {
     due: Option<Instant>,
     sent: Option<Settings>,
-    users: Option<(Instant, BTreeSet<String>, Users)>,
+    users: Option<CachedUsers>,
     pub(crate) notices: Vec<String>,
     pub(crate) error: Option<MirrorError>,
+}
+
+/// The source's SCRAM users, which are expensive to read.
+struct CachedUsers {
+    read_at: Instant,
+    /// The names of all users, including those whose credentials cannot be read.
+    names: BTreeSet<String>,
+    credentials: Users,
 }
 
 /// Sends the new values of settings to the controller, in as many commands as they need.
@@ -42,6 +52,44 @@ pub(crate) async fn send_changes(
         cx.change(name, mirror, MirrorChange::Sync(part)).await?;
     }
     Ok(())
+}
+
+/// Fails if the source has deleted or recreated one of the topics `names` since `listing`.
+async fn check_not_recreated(
+    source: &Source,
+    listing: &Listing,
+    names: &[&str],
+) -> Result<(), MirrorError> {
+    let again = source.list(names).await?;
+    let id_in = |listing: &Listing, name: &str| listing.topics.get(name).map(|topic| topic.id);
+    if names
+        .iter()
+        .any(|name| id_in(&again, name) != id_in(listing, name))
+    {
+        return Err(MirrorError::Interrupted(
+            "the source has deleted a topic".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// Returns a notice for each of the source's `settings` and SCRAM `users` that has no effect here.
+fn unapplied_notices(cx: &Context, settings: &Settings, users: &BTreeSet<String>) -> Vec<String> {
+    let image = cx.broker.image();
+    let differing = settings
+        .iter()
+        .filter(|(key, value)| image.setting(key).as_ref() != Some(value));
+    let mut notices =
+        Vec::from_iter(differing.filter_map(|(key, _)| settings::differs(&image, key)));
+    let missing = users
+        .iter()
+        .filter(|name| !image.scram.users.contains_key(*name));
+    notices.extend(missing.map(|name| format!("the SCRAM user {name} is missing here")));
+    let has_acls = settings.keys().any(|key| matches!(key, Setting::Acl(_)));
+    if has_acls && cx.server.authorizer.is_none() {
+        notices.push("the ACLs are copied, but not enforced: set authorizer.class.name".to_owned());
+    }
+    notices
 }
 
 fn directs_dead_letters(setting: &Setting) -> bool {
@@ -65,11 +113,13 @@ impl Synced {
         listing: &Listing,
     ) {
         let began = cx.now();
-        let (least, multiple) = INTERVAL;
         if self.due.is_none_or(|due| due <= began) {
             self.error = self.send(cx, name, mirror, source, listing).await.err();
-            let pause = self.error.is_none().then(|| (cx.now() - began) * multiple);
-            self.due = Some(cx.now() + least.max(pause.unwrap_or_default()));
+            let pause = self
+                .error
+                .is_none()
+                .then(|| (cx.now() - began) * PAUSE_FACTOR);
+            self.due = Some(cx.now() + INTERVAL.max(pause.unwrap_or_default()));
         }
     }
 
@@ -94,16 +144,9 @@ impl Synced {
         copies.extend(listed.filter(|topic| !image.topic_ids.contains_key(*topic)));
         let (mut settings, mut notices) =
             settings::read(source, &Target::of(cx), &names, &copies).await?;
-        let again = source.list(&names).await?;
-        if names.iter().any(|name| {
-            again.topics.get(*name).map(|topic| topic.id)
-                != listing.topics.get(*name).map(|topic| topic.id)
-        }) {
-            return Err(MirrorError::Interrupted(
-                "the source has deleted a topic".to_owned(),
-            ));
-        }
-        // A group's dead-letter topic gets records of any topic that the group reads here.
+        check_not_recreated(source, listing, &names).await?;
+        // Copy dead-letter settings only if the source is trusted with all access: they could
+        // redirect the records of any topic that the group reads on this cluster.
         let may_redirect =
             cx.server.authorizer.is_none() || source.options.access() == CopiedAccess::Everything;
         if !may_redirect && settings.keys().any(directs_dead_letters) {
@@ -112,7 +155,7 @@ impl Synced {
                 "the groups' dead-letter settings are not copied without --all-access".to_owned(),
             );
         }
-        let mut users = self.add_users(cx, source, &mut settings).await?;
+        let users = self.add_users(cx, source, &mut settings).await?;
         if self.sent.as_ref() != Some(&settings) {
             let copied = image.mirrors.get(name).map(|mirror| &mirror.copied);
             let follows = |key: &&Setting| match key {
@@ -137,24 +180,7 @@ impl Synced {
             changes.extend(gone.map(|key| (key.clone(), None)));
             send_changes(cx, name, mirror, changes).await?;
         }
-        let image = cx.broker.image();
-        let differing = settings
-            .iter()
-            .filter(|(key, value)| image.setting(key).as_ref() != Some(value));
-        notices.extend(differing.filter_map(|(key, _)| settings::differs(&image, key)));
-        users.retain(|name| !image.scram.users.contains_key(name));
-        notices.extend(
-            users
-                .iter()
-                .map(|name| format!("the SCRAM user {name} is missing here")),
-        );
-        if cx.server.authorizer.is_none()
-            && settings.keys().any(|key| matches!(key, Setting::Acl(_)))
-        {
-            notices.push(
-                "the ACLs are copied, but not enforced: set authorizer.class.name".to_owned(),
-            );
-        }
+        notices.extend(unapplied_notices(cx, &settings, &users));
         if source.options.skips_access {
             notices.push("ACLs, quotas and users do not follow the source".to_owned());
         }
@@ -163,7 +189,8 @@ impl Synced {
         Ok(())
     }
 
-    /// Returns the names of all the source's SCRAM users, also of those whose credentials are unreadable.
+    /// Adds the source's SCRAM credentials to `settings`. Returns the names of all its SCRAM users,
+    /// including users whose credentials cannot be read.
     async fn add_users(
         &mut self,
         cx: &Context,
@@ -174,14 +201,18 @@ impl Synced {
             return Ok(BTreeSet::new());
         }
         let names = users::names(source).await?;
-        let known =
-            match self.users.take().filter(|(read_at, known, _)| {
-                *known == names && cx.now() - *read_at < USERS_INTERVAL
-            }) {
-                Some(known) => known,
-                None => (cx.now(), names.clone(), users::read(&source.options).await?),
-            };
-        let users = self.users.insert(known).2.clone().into_iter();
+        let is_current = |cached: &CachedUsers| {
+            cached.names == names && cx.now() - cached.read_at < USERS_INTERVAL
+        };
+        let cached = match self.users.take().filter(is_current) {
+            Some(cached) => cached,
+            None => CachedUsers {
+                read_at: cx.now(),
+                names: names.clone(),
+                credentials: users::read(&source.options).await?,
+            },
+        };
+        let users = self.users.insert(cached).credentials.clone().into_iter();
         settings.extend(users.map(|(name, user)| (Setting::User(name), SettingValue::User(user))));
         Ok(names)
     }

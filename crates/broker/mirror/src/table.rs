@@ -1,7 +1,7 @@
 //! What a `read_committed` consumer of a compacted log ends up with: the last record of each key.
 //!
-//! Pure. Two logs have equal tables however far each is compacted, unless one has missed a tombstone or
-//! a marker that the other has removed.
+//! This module does no I/O. Two logs have equal tables however far each is compacted, unless one
+//! log has missed a tombstone or a transaction marker that the other log has since removed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,8 @@ use std::{
 use ottla_records::{BatchError, BatchHeader, OpenBatch, end_transaction};
 use ottla_types::Offset;
 
-/// The keys whose hash leaves this remainder, so that a large log can be compared in several passes.
+/// The keys whose hash, divided by `modulus`, leaves `remainder`. A large log is compared in
+/// several passes, one for each range.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeyRange {
     remainder: u128,
@@ -38,26 +39,27 @@ struct Entry {
     is_tombstone: bool,
 }
 
-/// By the hash of the key.
+/// The last record of each key, by the hash of the key.
 type Entries = BTreeMap<u128, Entry>;
 
 pub(crate) struct Table {
     hasher: RandomState,
     keys: KeyRange,
-    /// The records that have been applied.
+    /// The offsets of the records that have been applied.
     offsets: Range<Offset>,
     committed: Entries,
     /// The records of each producer's open transaction.
     open: BTreeMap<i64, Entries>,
     /// The first batch with records of each open transaction.
     first_batches: BTreeMap<i64, BatchHeader>,
-    /// The offset of the last batch that a later transaction's marker has committed.
+    /// The base offset of the last batch whose own marker is missing, so that the marker of a later
+    /// transaction committed it.
     unmarked: Option<i64>,
-    /// How many more entries it takes.
+    /// How many more entries fit in the table.
     room: usize,
 }
 
-/// Why a batch is not in a [`Table`], which is then useless.
+/// Why a batch could not be applied to a [`Table`]. The table must then be discarded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TableError {
     #[error("it has too many keys")]
@@ -67,7 +69,8 @@ pub(crate) enum TableError {
 }
 
 impl Table {
-    /// Takes at most `entries_max` of the records in `keys`, from offset `start` on.
+    /// Creates a table for the keys in `keys` and the records from offset `start` on, with space
+    /// for `entries_max` entries.
     pub(crate) fn new(
         hasher: RandomState,
         keys: KeyRange,
@@ -130,7 +133,8 @@ impl Table {
         Ok(())
     }
 
-    /// Returns the offset of a record that counts, or is in an open transaction, in only one of the tables.
+    /// Returns the offset of a record that is the live value of its key, or is in an open
+    /// transaction, in only one of the two tables. `None` if the tables are equal.
     pub(crate) fn difference(&self, other: &Self) -> Option<i64> {
         let only_in = |a: &Self, b: &Self| {
             let live = a.committed.iter().filter(|(_, entry)| !entry.is_tombstone);
@@ -156,13 +160,15 @@ impl Table {
         only_in(self, other)
             .or_else(|| only_in(other, self))
             .or_else(open_in_one)
-            // Later records can hide an aborted one from the table, but not from a consumer.
+            // A missed abort marker counts even if later records have overwritten the aborted
+            // records in the table, because a consumer would still read them.
             .or(self.unmarked.filter(|_| self.unmarked != other.unmarked))
     }
 
     fn end_transaction(&mut self, marker: &BatchHeader, commit: bool) {
         let producer_id = marker.producer_id;
-        // A commit raises the producer's epoch by one at most (KIP-890).
+        // A commit raises the producer's epoch by at most one (KIP-890), so a larger step shows
+        // that the transaction's own marker is missing.
         if let Some(first) = self.first_batches.remove(&producer_id)
             && commit
             && marker.producer_epoch > first.producer_epoch.saturating_add(1)
@@ -208,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missed_abort_marker_makes_a_difference_although_the_key_was_written_again() {
+    fn a_missed_abort_marker_is_detected_even_if_the_key_was_written_again() {
         let producer = ProducerId(7);
         let record = |epoch, value: Option<&[u8]>| {
             let mut builder = BatchBuilder::new(0)
@@ -247,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_missed_tombstone_makes_a_difference_and_in_exactly_one_pass() {
+    fn a_missed_tombstone_is_detected_in_exactly_one_pass_and_compaction_alone_is_not() {
         let log = [
             (0, "a", Some("1")),
             (1, "b", Some("1")),

@@ -1,4 +1,5 @@
-//! Follows the source's topics: creates and grows the copies, and reports those that cannot follow.
+//! Follows the source's topics: creates their copies, adds partitions to them, and reports the
+//! topics that cannot be copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +22,15 @@ use crate::{
 
 /// The most partitions that one round adds, unless a single topic has more.
 const ADDED_MAX: usize = 2_000;
-/// A leader epoch is raised once the source's is this close.
+/// A copy's leader epoch must stay above the source's. It is raised once the source's epoch comes
+/// within this distance.
 const EPOCH_MARGIN: i32 = 10_000;
-/// The owner of a copied topic is this, followed by the mirror's name.
+/// The prefix of a copied topic's owner, the tenant that is charged for it. The mirror's name
+/// follows, as in `mirror:old-cluster`.
 pub const OWNER_PREFIX: &str = "mirror:";
 pub(crate) const COPY_AGAIN: &str = "delete the topic here to copy it again";
 
-/// The listed topics of which some partitions have no copy, by their name on the source.
+/// The source topics that have partitions without a copy, by their name on the source.
 pub(crate) type Uncopied = BTreeMap<String, Reach>;
 
 /// Returns the name of a source topic's copy.
@@ -42,7 +45,8 @@ pub(crate) fn local_name(mirror: &str, source_name: &str) -> String {
     }
 }
 
-/// Adds the topics and partitions that are new on the source. Returns those that a cut would lack.
+/// Creates the topics and partitions that are new on the source. Returns the topics that still lack
+/// a copy, which hold back the consistent cut.
 pub(crate) async fn follow(
     cx: &Context,
     name: &str,
@@ -61,7 +65,8 @@ pub(crate) async fn follow(
         .filter(|(_, topic)| !listing.has(topic))
     {
         let topic = &own.source_name;
-        // Following it now would also remove the copied ACLs and users.
+        // Stop if the source has lost a coordinator topic. Its disks may have been wiped, and
+        // following it would also remove the copied ACLs and users.
         if !is_data(topic) {
             let local = local_name(name, topic);
             return Err(MirrorError::Refused(format!(
@@ -90,7 +95,8 @@ pub(crate) async fn follow(
                 uncopied.insert(source_name.clone(), Reach::Stuck);
             }
             Some(Some(own)) if own.bounds.len() >= topic.partitions.len() => {}
-            // Its offsets cannot be read.
+            // Wait with creating the copy, because the offsets of a partition without a leader
+            // cannot be read.
             _ if topic
                 .partitions
                 .values()
@@ -116,7 +122,8 @@ pub(crate) async fn follow(
     let mut topics = describe(cx, name, source, &missing).await?;
     topics.truncate(fitting(&topics));
     if cx.server.authorizer.is_some() {
-        // A copy without its ACLs could be open to everyone.
+        // Copy the ACLs before creating the topics, because a topic without its ACLs could be open
+        // to everyone.
         let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.as_str()));
         let mut acls = copied_acls(source, &names, &mut Vec::new()).await?;
         if let Some(stored) = image.mirrors.get(name) {
@@ -196,7 +203,8 @@ async fn describe(
                 assignments: BTreeMap::new(),
                 configs,
                 seed: unique.as_u64_pair().0,
-                // Like the internal topics here, the source's count towards no tenant's share.
+                // The copies of the source's coordinator topics have no owner: like this cluster's
+                // internal topics, they are charged to no tenant.
                 owner: if is_data(name) {
                     format!("{OWNER_PREFIX}{mirror}")
                 } else {
@@ -223,7 +231,8 @@ pub(crate) struct SourceView<'a> {
     pub(crate) partitions: &'a Partitions,
 }
 
-/// Reports the partitions that cannot be fetched, and moves those on that the source has left behind.
+/// Reports the partitions that cannot be fetched. Also advances a copy's start offset if the source
+/// has deleted records before they were copied, and its leader epoch if the source's comes close.
 pub(crate) async fn advance(
     cx: &Context,
     name: &str,
@@ -269,7 +278,8 @@ pub(crate) async fn advance(
             continue;
         }
         let problem = match &own.fault {
-            // The fault may be of the position before an advance, or come from a former leader.
+            // Confirm the fault with the source's end offset: it may date from before the copy was
+            // advanced, or come from a former leader of the source.
             Some(Fault::OutOfRange)
                 if ends.get(id).is_some_and(|end| *end < own.log_end_offset) =>
             {

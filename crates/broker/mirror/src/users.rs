@@ -31,7 +31,8 @@ pub(crate) async fn names(source: &Source) -> Result<BTreeSet<String>, MirrorErr
     }
 }
 
-/// Tries each controller, since only the active one serves its log. Empty if there are none.
+/// Reads the SCRAM credentials from the source's metadata log. Tries each controller, because only
+/// the active controller serves the log. Returns no users if no controllers are configured.
 pub(crate) async fn read(options: &MirrorOptions) -> Result<Users, MirrorError> {
     let mut result = Ok(Users::new());
     for address in &options.controllers {
@@ -64,7 +65,8 @@ fn apply_batch(users: &mut Users, batch: &[u8]) -> Option<()> {
         .try_for_each(|record| apply(users, record.value.as_deref()?))
 }
 
-/// A value is three varints (1, its type, its version) and a flexible body.
+/// Applies one record of Kafka's metadata log. Its value is three varints (frame version, record
+/// type, record version) and a body in the flexible encoding.
 fn apply(users: &mut Users, value: &[u8]) -> Option<()> {
     let mut reader = Reader::new(value, true);
     let _ = reader.varint().ok()?;
