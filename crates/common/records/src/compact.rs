@@ -91,7 +91,8 @@ impl<'a> OpenBatch<'a> {
         self.encode(retained, delete_horizon, is_horizon, DECOMPRESSED_BYTES_MAX)
     }
 
-    /// Without a `base_timestamp`, takes that of the first retained record.
+    /// Encodes the batch with the `retained` records. If `base_timestamp` is `None`, the first
+    /// retained record's timestamp becomes the base.
     fn encode(
         &self,
         retained: &[bool],

@@ -85,6 +85,8 @@ pub fn end_transaction(batch: &[u8]) -> Result<Option<EndTransaction>, BatchErro
     }))
 }
 
+/// Builds the control batch that commits or aborts a producer's transaction in one partition
+/// (KIP-98).
 pub fn end_transaction_marker(
     timestamp: i64,
     producer_id: ProducerId,

@@ -350,7 +350,7 @@ mod tests {
     use crate::{BatchBuilder, stamp};
 
     #[test]
-    fn sequences_wrap_to_zero_after_the_largest() {
+    fn sequence_numbers_wrap_to_zero_after_the_maximum() {
         let mut builder =
             BatchBuilder::new(0).producer(ProducerId(1), ProducerEpoch::ZERO, i32::MAX - 1);
         for _ in 0..4 {

@@ -1,5 +1,5 @@
 //! Reads Kafka's primitive types, in the classic and flexible (KIP-482) encodings. Requests and the
-//! records of internal topics consist of them.
+//! records of internal topics are built from these types.
 
 use bytes::{Buf, TryGetError};
 

@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_ends_at_its_record_or_at_its_limit() {
+    fn a_timestamp_search_stops_at_the_matching_record_or_at_the_size_limit() {
         for codec in CODECS {
             let mut builder = BatchBuilder::new(100).codec(codec);
             for _ in 0..50_000 {

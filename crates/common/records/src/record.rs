@@ -131,7 +131,7 @@ pub(crate) enum MalformedRecord {
 }
 
 impl MalformedRecord {
-    /// Returns the text that the error of the batch shows.
+    /// Returns the text for the error with which the batch is rejected.
     pub(crate) const fn reason(self) -> &'static str {
         match self {
             Self::LengthNotVarint => "length is not a valid varint",
@@ -154,7 +154,8 @@ impl MalformedRecord {
     }
 }
 
-/// A record's attributes are unused and ignored, as in Kafka. Some clients parse the byte as a varint.
+/// Checks a record's attributes byte. Its bits are unused and ignored, as in Kafka, but the top bit
+/// must be clear, because some clients parse the byte as a varint.
 #[inline]
 pub(crate) fn check_attributes(attributes: u8) -> Result<(), MalformedRecord> {
     if attributes < 0x80 {

@@ -143,7 +143,8 @@ impl<'a> RecordValidator<'a> {
             self.timestamp_error = Some(message);
             self.reject(index, message);
         } else if !record.header_keys_are_utf8 {
-            // Kafka stores such a record, and Python consumers cannot get past it.
+            // Kafka accepts a header key that is not UTF-8, but Python consumers cannot read past
+            // such a record.
             self.reject(index, "a header key is not valid UTF-8");
         }
         self.batch_summary.max_timestamp = self.batch_summary.max_timestamp.max(timestamp);

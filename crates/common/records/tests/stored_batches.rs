@@ -57,7 +57,7 @@ fn with_body(codec: Codec, body: &[u8]) -> BytesMut {
 }
 
 #[test]
-fn a_producer_sets_neither_the_max_timestamp_nor_the_brokers_bits() {
+fn a_producer_cannot_set_the_max_timestamp_or_the_attribute_bits_of_the_broker() {
     for codec in CODECS {
         for bits in [0, 1 << 3, 1 << 6, 1 << 7, 1 << 15] {
             for max_timestamp in [-1, 200, 300, i64::MAX] {
@@ -71,7 +71,7 @@ fn a_producer_sets_neither_the_max_timestamp_nor_the_brokers_bits() {
 }
 
 #[test]
-fn two_streams_are_validated_and_stored_as_one_wherever_they_split() {
+fn two_concatenated_compressed_streams_are_validated_and_stored_as_one_wherever_they_split() {
     let good = records();
     let mut bad = records();
     // The last header key now ends inside a character.

@@ -30,7 +30,7 @@ pub(crate) enum FramingError {
 }
 
 impl FramingError {
-    /// Returns the text that the error of the batch shows.
+    /// Returns the text for the error with which the batch is rejected.
     pub(crate) const fn reason(self) -> &'static str {
         match self {
             Self::NotLz4 => "the records are not a standard lz4 frame",

@@ -13,24 +13,27 @@ use super::{
 };
 use crate::header::Codec;
 
-/// A thread keeps its zstd context up to this size, enough for a window of 8 MiB.
+/// A thread reuses its zstd context only if the context's memory is at most this size, which is
+/// enough for a window of 8 MiB.
 const ZSTD_KEPT_BYTES_MAX: usize = 9 << 20;
 
 thread_local! {
-    /// Creating a context costs more than decoding a small batch.
+    /// The thread's reusable zstd context. Creating a context costs more than decoding a small
+    /// batch.
     static ZSTD: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
 }
 
 /// A stream of decompressed bytes. Codec errors surface as read errors.
 pub(crate) trait Decoded: BufRead {
-    /// False once a second gzip member has begun: librdkafka silently ignores all but the first.
+    /// Returns false once a second gzip member has begun. librdkafka silently ignores all members
+    /// but the first.
     fn is_single_stream(&self) -> bool {
         true
     }
 }
 
-/// Runs `read` on the decompressed `bytes`. The caller limits how much it reads. Snappy decodes whole
-/// blocks, and fails with `FileTooLarge` at one that is larger than `max_bytes`.
+/// Runs `read` on the decompressed `bytes`. The caller limits how much it reads. Snappy decodes
+/// whole blocks, and fails with `FileTooLarge` at a block that is larger than `max_bytes`.
 pub(crate) fn with_source<T>(
     codec: Codec,
     mut bytes: &[u8],
