@@ -223,7 +223,7 @@ def test_an_offline_partition_holds_up_only_the_restore_of_its_own_topic(rig: Ri
     until("the report", lambda: f"such as {offline.topic}-0" in site.health())
     last = str(rig.points()[-1].time_ms)
     assert last in rig.backup("verify", code=1).err
-    assert last in rig.refusal(rig.restoring("drill"))
+    assert last in rig.refusal(rig.restoring("read-only"))
     assert last in site.cli.run(f"backup restore-topic {offline.topic} --as old", code=1).err
 
     site.cli.run(f"backup restore-topic {topic.topic} --as copy --wait")

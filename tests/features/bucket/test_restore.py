@@ -1,4 +1,4 @@
-"""Restoring a cluster: what comes back, drills, takeovers and interruptions."""
+"""Restoring a cluster: what comes back, read-only restores, takeovers and interruptions."""
 
 import shutil
 
@@ -117,7 +117,7 @@ def test_consent_to_end_tiering_deletes_nothing_of_a_topic_that_was_not_tiered(r
     assert topic.keys() == written
 
 
-def test_a_drill_only_reads_the_bucket(rig: Rig, proxy: StoreProxy) -> None:
+def test_a_restore_only_reads_the_bucket_by_default(rig: Rig, proxy: StoreProxy) -> None:
     original = rig.start(BACKUP)
     written = _populate(rig, original)
     proxy.inject(Fault.DOWN)  # No write of the original may be under way when the bucket is compared.
@@ -126,25 +126,25 @@ def test_a_drill_only_reads_the_bucket(rig: Rig, proxy: StoreProxy) -> None:
     proxy.heal()
     before = rig.store.digests()
     proxy.requests.clear()
-    drill = rig.start(rig.restoring() | {"ottla.restore.mode": None})
-    assert "a restore drill makes none" in drill.health()
-    _check(drill, written, more=2000)
-    _check(drill, written)
-    drill.cli.run(f"topic delete-records {next(iter(written)).topic} --all --yes")
-    await_retention(drill)
+    restored = rig.start(rig.restoring() | {"ottla.restore.mode": None})
+    assert "a read-only restore makes none" in restored.health()
+    _check(restored, written, more=2000)
+    _check(restored, written)
+    restored.cli.run(f"topic delete-records {next(iter(written)).topic} --all --yes")
+    await_retention(restored)
     assert set(proxy.requests) <= {"GET", "HEAD"}
     assert rig.store.digests() == before
 
 
-def test_a_drill_runs_on_one_node_beside_the_original(rig: Rig) -> None:
+def test_a_read_only_restore_runs_on_one_node_beside_the_original(rig: Rig) -> None:
     original = rig.start(BACKUP)
     written = _populate(rig, original)
     alone = {"ottla.restore.url": rig.store.url, "ottla.remote.storage.url": None, "ottla.restore.broker.ids": "1"}
-    drill = rig.start(alone, brokers=1)
-    _check(drill, written)
+    restored = rig.start(alone | {"ottla.restore.mode": "drill"}, brokers=1)  # The deprecated name for read-only.
+    _check(restored, written)
     for topic in written:
-        assert topics.wait_in_sync(drill.cluster, topic.topic)[0].replicas == (1,)
-        topic.at(drill).fill(10, "drill")
+        assert topics.wait_in_sync(restored.cluster, topic.topic)[0].replicas == (1,)
+        topic.at(restored).fill(10, "restored")
     _check(original, written)
     rig.next_point()
     original.cli.run("cluster health --wait 1m")
@@ -299,6 +299,6 @@ def test_an_incomplete_point_splits_no_transaction_without_consent(rig: Rig, pro
     site.cluster.kill(1, 2)
 
     for consent, expected in {"incomplete": ["early"], "inconsistent": ["early", "late"]}.items():
-        drill = rig.start(rig.restoring("drill") | {f"ottla.restore.{consent}.enable": "true"})
-        assert (debits.at(drill).read(), credits.at(drill).read()) == (expected, ["early"])
-        assert plain.at(drill).keys() == keys
+        restored = rig.start(rig.restoring("read-only") | {f"ottla.restore.{consent}.enable": "true"})
+        assert (debits.at(restored).read(), credits.at(restored).read()) == (expected, ["early"])
+        assert plain.at(restored).keys() == keys

@@ -29,7 +29,7 @@ pub(crate) async fn run(cx: &Context) {
     let mut is_starting = true;
     if is_read_only_restore(&cx.broker.image()) {
         warn!(
-            "this cluster is a restore drill and makes no backup: to replace the original, restore on empty disks with ottla.restore.mode=takeover"
+            "this cluster is a read-only restore and makes no backup: to replace the original, restore on empty disks with ottla.restore.mode=takeover"
         );
     }
     while cx.config.is_writable && !is_read_only_restore(&cx.broker.image()) {

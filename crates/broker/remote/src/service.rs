@@ -27,7 +27,7 @@ const STALE_INTERVALS: u64 = 3;
 const STALE_GRACE_MS: u64 = 30_000;
 const RETENTION_IS_HELD: &str = "retention has been off since the restore. Once records and the offsets of idle groups may expire, run \
     `ottla config set brokers ottla.restore.retention.hold=false`";
-const READ_ONLY_RESTORE_MAKES_NO_BACKUP: &str = "backup: a restore drill makes none. Unset ottla.backup.interval.ms, \
+const READ_ONLY_RESTORE_MAKES_NO_BACKUP: &str = "backup: a read-only restore makes none. Unset ottla.backup.interval.ms, \
     or restore on empty disks with ottla.restore.mode=takeover";
 
 struct Inner {

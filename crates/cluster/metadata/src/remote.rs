@@ -61,7 +61,7 @@ pub struct PointId {
 #[serde(deny_unknown_fields)]
 pub struct Restored {
     pub point: PointId,
-    /// The era that the cluster claims in the bucket; `None` in a drill.
+    /// The owner epoch in which the cluster takes over the bucket; `None` for a read-only restore.
     #[serde(rename = "era")]
     pub owner_epoch: Option<u64>,
     /// All lower producer ids are the old cluster's (guarantee `consistent-restore`).

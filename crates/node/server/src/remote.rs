@@ -43,7 +43,8 @@ impl NodeBucket {
         let store = ottla_bucket::open(&config.url, &config.options)
             .map_err(|error| refused(&error.to_string()))?;
         let bucket = Bucket::new(store, config.cache_bytes);
-        // A drill must not write. Its brokers never claim the bucket, and all others test it first.
+        // A read-only restore must not write, so its brokers never take over the bucket. All other
+        // brokers test the bucket first.
         let may_be_read_only_restore = config
             .restore
             .as_ref()

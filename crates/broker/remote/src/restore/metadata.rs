@@ -113,7 +113,7 @@ fn check_brokers(point: &Point, config: &RestoreConfig) -> Result<(), RemoteErro
             if config.is_takeover && (1..record.original_replicas().len()).contains(&count) =>
         {
             Err(RemoteError::Refused(format!(
-                "the topic {} has {} replicas, but ottla.restore.broker.ids names {count}: add brokers, or restore as a drill",
+                "the topic {} has {} replicas, but ottla.restore.broker.ids names {count}: add brokers, or set ottla.restore.mode=read-only",
                 image.topic_name(id.topic_id).unwrap_or_default(),
                 record.original_replicas().len()
             )))

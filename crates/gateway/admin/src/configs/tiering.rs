@@ -62,7 +62,7 @@ fn obstacle(image: &Image, server: &ServerConfig, topic: &str) -> Option<&'stati
         .restored
         .is_some_and(|restored| restored.owner_epoch.is_none())
     {
-        Some("this cluster is a restore drill, which only reads the bucket")
+        Some("this cluster is a read-only restore, and cannot write to the bucket")
     } else if !server
         .remote
         .as_ref()
