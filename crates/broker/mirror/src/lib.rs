@@ -15,7 +15,6 @@
 //!
 //! Start with [`Mirrors`].
 
-mod aftermath;
 mod client;
 mod comparison;
 mod context;
@@ -36,6 +35,7 @@ mod runner;
 mod service;
 mod settings;
 mod source;
+mod source_activity;
 mod survey;
 mod sync;
 mod table;

@@ -11,7 +11,6 @@ use ottla_metadata::{Image, Mirror, MirrorState, PromotionMode};
 use ottla_types::{Offset, PartitionId, WallClockMs};
 
 use crate::{
-    aftermath::Aftermath,
     comparison::Comparisons,
     context::{Context, MirrorError, PATIENCE},
     cut::{Limit, Readings, Round},
@@ -23,6 +22,7 @@ use crate::{
     protocol::{MirrorStatus, Snapshot, TopicLag},
     reading::Reading,
     source::{Listing, Mark, Offsets, Partitions, Source, is_data, partitions},
+    source_activity::Aftermath,
     sync::Synced,
     topics,
 };

@@ -17,8 +17,8 @@
 mod block;
 mod buffer;
 mod descriptors;
-mod link;
 mod maintenance;
+mod marker;
 mod replay;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -37,8 +37,8 @@ use crate::files::write_bytes_at;
 
 pub(crate) use block::JournalEntry;
 use descriptors::{Descriptors, Lent};
-pub(crate) use link::Link;
-use link::{LinkedSegment, SegmentKey};
+pub(crate) use marker::Link;
+use marker::{LinkedSegment, SegmentKey};
 
 /// Entries are written in blocks of at most this size, which bounds the write buffer.
 const BLOCK_BYTES_MAX: usize = 1 << 20;

@@ -33,13 +33,13 @@ mod moves;
 mod new_logs;
 mod owner;
 mod page_logs;
-mod parked;
 mod partitions;
 mod probe;
 mod registration;
 mod removals;
 mod reservations;
 mod salvage;
+mod set_aside;
 mod tails;
 mod unwritten;
 
@@ -47,8 +47,8 @@ pub use checkpoints::PartitionMarks;
 pub use copy::LogCopy;
 pub use level::check_formats;
 pub use owner::DirOwner;
-pub use parked::{Parked, SoftDeletedLog, Stray};
 pub use removals::{Disposal, FinalState};
+pub use set_aside::{Parked, SoftDeletedLog, Stray};
 pub use tails::{LogTail, SetAsideError};
 
 use checkpoints::Checkpoints;
@@ -101,7 +101,7 @@ pub struct LogDir {
     high_watermarks: high_watermarks::RecentHighWatermarks,
     new_logs: new_logs::NewLogs,
     reservations: NameReservations,
-    parking: parked::Parking,
+    parking: set_aside::Parking,
     /// The partition directories that hold another partition's log, found by at most one search.
     /// See [`LogDir::ensure_not_swapped`].
     misplaced: OnceLock<BTreeMap<Key, String>>,
@@ -188,7 +188,7 @@ impl LogDir {
             checkpoints: Mutex::new(checkpoints),
             checkpoints_on_disk: Mutex::new(on_disk),
             reservations: NameReservations::default(),
-            parking: parked::Parking::default(),
+            parking: set_aside::Parking::default(),
             misplaced: OnceLock::new(),
             probe,
             lock,

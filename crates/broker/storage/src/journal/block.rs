@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 use ottla_format::{JOURNAL_BLOCK, JOURNAL_BLOCK_V2};
 use ottla_types::{Level, Offset};
 
-use super::link::LinkedSegment;
+use super::marker::LinkedSegment;
 use crate::files::PAGE_BYTES;
 
 const ENVELOPE_BYTES: usize = ottla_format::HEADER_BYTES;
@@ -128,7 +128,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("segment");
         let segment = crate::OsFiles.open(&path, Access::Create).unwrap();
-        let key = crate::journal::link::SegmentKey {
+        let key = crate::journal::marker::SegmentKey {
             link: 2,
             base_offset: Offset::saturating(7),
         };

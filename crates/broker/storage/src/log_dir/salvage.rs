@@ -12,7 +12,7 @@ use std::path::Path;
 use ottla_types::StrayKind;
 
 use super::LogDir;
-use super::parked::{Parked, ParkedDir};
+use super::set_aside::{Parked, ParkedDir};
 use super::tails::{LogTail, SetAsideError};
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;

@@ -15,7 +15,7 @@ use ottla_records::BatchHeader;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, StrayKind};
 
 use super::LogDir;
-use super::parked::{MARKS, Marks, Parked, ParkedDir};
+use super::set_aside::{MARKS, Marks, Parked, ParkedDir};
 use crate::cleaner_marks::{CleanerCheckpoint, CleanerMarks};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, ReadError};
