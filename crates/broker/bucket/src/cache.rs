@@ -113,9 +113,9 @@ impl Cache {
         tenant: &Tenant,
         sizes: impl Iterator<Item = usize>,
     ) -> Vec<Lease> {
-        let mut room = (self.capacity / 2).saturating_sub(self.state.lock().ahead_bytes);
+        let mut free_bytes = (self.capacity / 2).saturating_sub(self.state.lock().ahead_bytes);
         let reserve = |bytes: usize| {
-            room = room.checked_sub(bytes)?;
+            free_bytes = free_bytes.checked_sub(bytes)?;
             self.downloads
                 .try_acquire(tenant, bytes.max(ENTRY_BYTES))
                 .ok()

@@ -104,8 +104,8 @@ impl Store for MemoryStore {
 
     async fn list_directories(&self, directory: &str) -> Result<Vec<String>, BucketError> {
         let depth = directory.split('/').count() + 1;
-        let cut = |name: &String| Vec::from_iter(name.split('/').take(depth)).join("/");
-        let mut names = Vec::from_iter(self.list(directory).await?.keys().map(cut));
+        let directory_of = |name: &String| Vec::from_iter(name.split('/').take(depth)).join("/");
+        let mut names = Vec::from_iter(self.list(directory).await?.keys().map(directory_of));
         names.dedup();
         Ok(names)
     }

@@ -21,11 +21,11 @@ use ottla_records::batches;
 use ottla_types::{Offset, PartitionId};
 
 use crate::{
-    context::{Context, MirrorError, PATIENCE},
+    context::{Context, MirrorError, PROBLEM_DELAY},
     cut::{Limit, Round},
     member,
     protocol::MirrorStatus,
-    source::{Mark, Source},
+    source::{OffsetKind, Source},
     table::{KeyRange, Table, TableError},
     topics::{COPY_AGAIN, local_name},
 };
@@ -216,7 +216,7 @@ impl Comparison {
         let mut end = Offset::ZERO;
         while let Some(keys) = passes.pop() {
             let start = source
-                .offsets(&[((), self.partition.clone())].into(), Mark::Start)
+                .offsets(&[((), self.partition.clone())].into(), OffsetKind::Start)
                 .await?[&()];
             let empty = || Table::new(hasher.clone(), keys, start, ENTRIES_MAX);
             if let Some(theirs) = self.load_source(cx, source, empty()).await?
@@ -278,7 +278,7 @@ impl Comparison {
             match member::read_copy(cx, self.id, table.end()..end).await {
                 // Retry for a while: the copy may not have caught up yet, or its leader may be
                 // changing.
-                Err(_) if cx.now() < read_at + PATIENCE => cx.sleep(POLL_INTERVAL).await,
+                Err(_) if cx.now() < read_at + PROBLEM_DELAY => cx.sleep(POLL_INTERVAL).await,
                 bytes => {
                     let Some(more) = add(cx, table, bytes?, end).await? else {
                         return Ok(None);

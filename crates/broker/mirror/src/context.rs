@@ -24,7 +24,7 @@ use crate::{
 
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A failure is reported as a problem only after this time, which is longer than a leader failover.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const PROBLEM_DELAY: Duration = Duration::from_secs(10);
 const CHANGE_BYTES: usize = 1 << 20;
 
 /// Why a step of mirroring failed, classified by whether another attempt can succeed on its own.

@@ -103,7 +103,7 @@ async fn import_group(
             | GroupError::GroupIdNotFound
             | GroupError::InvalidGroupId,
         ) => Skipped::InUse,
-        Err(error) if may_pass(&error) => return Err(ImportError::Group(error)),
+        Err(error) if is_retriable(&error) => return Err(ImportError::Group(error)),
         Err(error) => Skipped::Refused(format!(
             "cannot store the offsets of a group ({error}): {id}"
         )),
@@ -111,7 +111,7 @@ async fn import_group(
     Ok(Some((id, skipped)))
 }
 
-fn may_pass(error: &GroupError) -> bool {
+fn is_retriable(error: &GroupError) -> bool {
     use GroupError::{
         CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition,
     };
@@ -261,7 +261,7 @@ pub(crate) async fn rewind(cx: &Context, mirror: &str) -> Result<(), ImportError
             _ => rewind_group(cx, mirror, &image, &id).await,
         };
         match result {
-            Err(error) if !may_pass(&error) => Err(ImportError::Rewind { id, error }),
+            Err(error) if !is_retriable(&error) => Err(ImportError::Rewind { id, error }),
             result => result.map_err(ImportError::Group),
         }
     }));

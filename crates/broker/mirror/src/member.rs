@@ -13,7 +13,7 @@ use ottla_rpc::convert::PeerFailure;
 use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
-    context::{CALL_TIMEOUT, Context, MirrorError, PATIENCE},
+    context::{CALL_TIMEOUT, Context, MirrorError, PROBLEM_DELAY},
     import::{self, ImportError},
     messages::decode_reply,
     protocol::{Call, Fault, Progress, Reply},
@@ -248,7 +248,7 @@ async fn read(cx: &Context, id: PartitionId, offsets: Range<Offset>) -> Result<B
 /// softened, because they may pass.
 fn reported_fault(fault: Fault, age: Duration) -> Option<Fault> {
     match fault {
-        Fault::Failing(_) if age <= PATIENCE => None,
+        Fault::Failing(_) if age <= PROBLEM_DELAY => None,
         // Report a recent divergence as `OutOfRange`, which also holds back the consistent cut, but
         // does not advise the operator to delete the copy.
         Fault::Broken(_) if age <= STALE_BROKER_TIME => Some(Fault::OutOfRange),

@@ -20,7 +20,7 @@ use crate::{
     context::Context,
     protocol::Fault,
     settings::describe,
-    source::{Mark, Source, is_data},
+    source::{OffsetKind, Source, is_data},
 };
 
 /// The time limit for looking up recent transactions on the source, during which the other
@@ -70,7 +70,7 @@ pub(crate) async fn check_markers(
         .0
         .saturating_sub_unsigned(kept_ms);
     let log_starts = source
-        .offsets(&[((), partition.clone())].into(), Mark::Start)
+        .offsets(&[((), partition.clone())].into(), OffsetKind::Start)
         .await;
     let log_start = log_starts.map_err(failing)?[&()];
     let topic = source.topic(&partition.topic).await.map_err(failing)?;

@@ -76,7 +76,7 @@ struct Puller<'a> {
     source: &'a Source,
     leaders: Arc<Metadata>,
     /// Whether the source's partition leaders must be looked up again.
-    is_lost: bool,
+    needs_lookup: bool,
     /// The earliest time for the next lookup of the source's partition leaders.
     look_up_at: Instant,
     idle: BTreeMap<PartitionId, Cursor>,
@@ -121,7 +121,7 @@ pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
         name,
         source: &source,
         leaders: Arc::default(),
-        is_lost: true,
+        needs_lookup: true,
         look_up_at: now,
         idle: BTreeMap::new(),
         in_flight: BTreeMap::new(),
@@ -220,10 +220,10 @@ impl<'a> Puller<'a> {
         &mut self,
     ) -> Option<impl Future<Output = Result<Arc<Metadata>, MirrorError>> + use<'a>> {
         let now = self.cx.now();
-        if !self.is_lost || now < self.look_up_at {
+        if !self.needs_lookup || now < self.look_up_at {
             return None;
         }
-        self.is_lost = false;
+        self.needs_lookup = false;
         self.look_up_at = now + RETRY;
         let image = self.cx.broker.image();
         let source = self.source;
@@ -242,7 +242,7 @@ impl<'a> Puller<'a> {
             Ok(leaders) => self.leaders = leaders,
             Err(error) => {
                 self.leaders = Arc::default();
-                self.is_lost = true;
+                self.needs_lookup = true;
                 let fault = Fault::Failing(error.to_string());
                 self.idle
                     .keys()
@@ -267,7 +267,7 @@ impl<'a> Puller<'a> {
             }
             let leader = self.leaders.leader(&cursor.position.partition);
             let is_held = cursor.appended.len() >= UNCOMMITTED_MAX;
-            self.is_lost |= leader.is_none();
+            self.needs_lookup |= leader.is_none();
             is_holding |= is_held;
             match leader.filter(|leader| !is_held && !self.in_flight.contains_key(leader)) {
                 Some(leader) => ready.entry(leader).or_default().push((id, cursor)),
@@ -322,7 +322,7 @@ impl<'a> Puller<'a> {
                 );
                 self.retry_at
                     .insert(id, now + if is_broken { BROKEN_RETRY } else { SHORT_WAIT });
-                self.is_lost = true;
+                self.needs_lookup = true;
             }
         }
         if let Some(rate) = self.rate {

@@ -18,7 +18,7 @@ use crate::{
     context::{Context, MirrorError},
     member,
     protocol::Snapshot,
-    source::{Mark, Offsets, Partitions, Source, step_of},
+    source::{OffsetKind, Offsets, Partitions, Source, step_of},
 };
 
 const ATTEMPTS_MAX: usize = 12;
@@ -67,14 +67,14 @@ impl Reading {
             own
         });
         last.extend(transactions.clone());
-        let starts = source.offsets(all, Mark::Start).await?;
-        let stables = source.offsets(all, Mark::Stable).await?;
-        let mut before = source.offsets(&transactions, Mark::End).await?;
+        let starts = source.offsets(all, OffsetKind::Start).await?;
+        let stables = source.offsets(all, OffsetKind::Stable).await?;
+        let mut before = source.offsets(&transactions, OffsetKind::End).await?;
         let mut earlier = Vec::new();
         loop {
-            let mut ends = source.offsets(&groups, Mark::End).await?;
-            ends.extend(source.offsets(&records, Mark::End).await?);
-            let mut after = source.offsets(&last, Mark::End).await?;
+            let mut ends = source.offsets(&groups, OffsetKind::End).await?;
+            ends.extend(source.offsets(&records, OffsetKind::End).await?);
+            let mut after = source.offsets(&last, OffsetKind::End).await?;
             ends.extend(after.iter().chain(&before));
             after.retain(|id, _| transactions.contains_key(id));
             let is_quiet = std::mem::replace(&mut before, after.clone()) == after;

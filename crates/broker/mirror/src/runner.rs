@@ -12,7 +12,7 @@ use ottla_types::{Offset, PartitionId, WallClockMs};
 
 use crate::{
     comparison::Comparisons,
-    context::{Context, MirrorError, PATIENCE},
+    context::{Context, MirrorError, PROBLEM_DELAY},
     cut::{Limit, Readings, Round},
     gaps::gap_problems,
     groups::Groups,
@@ -21,8 +21,8 @@ use crate::{
     promotion,
     protocol::{MirrorStatus, Snapshot, TopicLag},
     reading::Reading,
-    source::{Listing, Mark, Offsets, Partitions, Source, is_data, partitions},
-    source_activity::Aftermath,
+    source::{Listing, OffsetKind, Offsets, Partitions, Source, is_data, partitions},
+    source_activity::SourceActivity,
     sync::Synced,
     topics,
 };
@@ -30,7 +30,7 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(1);
 const PROMOTING_INTERVAL: Duration = Duration::from_millis(400);
 /// How long nothing must have changed on the source before a planned promotion.
-const QUIET: Duration = Duration::from_secs(5);
+const IDLE_TIME: Duration = Duration::from_secs(5);
 /// A consistent cut older than this is reported as a problem.
 const STALE_MS: i64 = 60_000;
 /// The maximum number of problems, and of notices, in a mirror's status.
@@ -41,7 +41,7 @@ const LINE_CHARS_MAX: usize = 1 << 10;
 
 /// The state of a mirror's control loop that survives a change of the mirror's state or options.
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct LoopState {
     groups: Groups,
     comparisons: Arc<Comparisons>,
     /// The version of the last consistent cut, and the latest time at which the source's offsets
@@ -53,7 +53,7 @@ struct Runner<'a> {
     cx: &'a Context,
     name: &'a str,
     mirror: &'a Mirror,
-    memory: &'a mut Memory,
+    loop_state: &'a mut LoopState,
     readings: Readings,
     partial: Option<PartialCuts>,
     /// Since when each partition has lacked a leader, here or on the source.
@@ -66,18 +66,18 @@ struct Runner<'a> {
     last_group: Option<String>,
     failing_since: Option<Instant>,
     settings: Synced,
-    aftermath: Aftermath,
+    source_activity: SourceActivity,
 }
 
 /// Runs the mirror's control loop until the future is dropped. The caller must drop it when
 /// `mirror` changes its state or options.
-pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, memory: &mut Memory) {
-    let comparisons = Arc::clone(&memory.comparisons);
+pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, loop_state: &mut LoopState) {
+    let comparisons = Arc::clone(&loop_state.comparisons);
     let runner = Runner {
         cx,
         name,
         mirror,
-        memory,
+        loop_state,
         readings: Readings::default(),
         partial: None,
         leaderless: BTreeMap::new(),
@@ -86,7 +86,7 @@ pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, memory: &mut 
         last_group: None,
         failing_since: None,
         settings: Synced::default(),
-        aftermath: Aftermath::default(),
+        source_activity: SourceActivity::default(),
     };
     let compare = async {
         if mirror.state.is_pulling() {
@@ -135,7 +135,7 @@ impl Runner<'_> {
                 let image = self.cx.broker.image();
                 let problems = &mut status.problems;
                 let reported = self
-                    .aftermath
+                    .source_activity
                     .report(source, &image, self.mirror, problems)
                     .await;
                 if let Err(error) = reported {
@@ -171,7 +171,7 @@ impl Runner<'_> {
         let image = cx.broker.image();
         self.check_unchanged(&before, &image)?;
         let all = present(&image, name, &listing);
-        let ends = source.offsets(&listing.led(&all), Mark::End).await?;
+        let ends = source.offsets(&listing.led(&all), OffsetKind::End).await?;
         let copy = Snapshot {
             asked_at: cx.now(),
             partitions: member::progress(cx, name).await,
@@ -207,12 +207,12 @@ impl Runner<'_> {
             limits: BTreeMap::new(),
         };
         self.find_leaderless(&mut round, &ends, status);
-        self.memory.comparisons.apply(&mut round, status);
+        self.loop_state.comparisons.apply(&mut round, status);
         self.advance_cut(&round).await?;
 
         let image = cx.broker.image();
         let unfinished = self.sync_groups(&round, &image, &ends).await?;
-        let stored = self.memory.groups.require_all();
+        let stored = self.loop_state.groups.require_all();
         if mirror.state == MirrorState::Copying {
             if let Err(error) = stored {
                 status
@@ -259,7 +259,7 @@ impl Runner<'_> {
     ) -> Result<Option<String>, MirrorError> {
         let all = round.view.partitions;
         let changed_group = self
-            .memory
+            .loop_state
             .groups
             .sync(self.cx, self.name, image, all)
             .await;
@@ -274,12 +274,12 @@ impl Runner<'_> {
     }
 
     /// Returns what a planned promotion still waits for after the copy has caught up: problems to
-    /// be solved, or the source to stay idle for [`QUIET`].
+    /// be solved, or the source to stay idle for [`IDLE_TIME`].
     fn promotion_obstacle(&self, status: &MirrorStatus) -> Option<String> {
         if !status.problems.is_empty() {
             return Some("the problems to be solved".to_owned());
         }
-        self.missing_quiet()
+        self.missing_idle_time()
     }
 
     /// Copies the source's settings one last time, verifies the copy and promotes it.
@@ -299,15 +299,15 @@ impl Runner<'_> {
         self.promote(PromotionMode::Planned).await
     }
 
-    fn missing_quiet(&self) -> Option<String> {
+    fn missing_idle_time(&self) -> Option<String> {
         let last = self
             .last_group
             .as_ref()
             .map(|id| format!("; the last was {id}"));
-        (self.cut_at < Some(self.moved_at + QUIET)).then(|| {
+        (self.cut_at < Some(self.moved_at + IDLE_TIME)).then(|| {
             format!(
                 "{} s in which no group commits on the source{}",
-                QUIET.as_secs(),
+                IDLE_TIME.as_secs(),
                 last.unwrap_or_default()
             )
         })
@@ -334,7 +334,7 @@ impl Runner<'_> {
             };
             let since = known.get(id).copied().unwrap_or(now);
             self.leaderless.insert(*id, since);
-            if now - since > PATIENCE {
+            if now - since > PROBLEM_DELAY {
                 status
                     .problems
                     .push(format!("{partition} has no leader {side}"));
@@ -349,7 +349,7 @@ impl Runner<'_> {
             self.name,
             self.mirror,
             mode,
-            &mut self.memory.groups,
+            &mut self.loop_state.groups,
         )
         .await
     }
@@ -361,9 +361,9 @@ impl Runner<'_> {
         let view = round.view;
         if let Some((version, reading)) = self.readings.commit_whole(round).await? {
             self.cut_at = Some(reading.began_at);
-            self.memory.confirmed = Some((version, reading.time));
+            self.loop_state.confirmed = Some((version, reading.time));
         } else if let Some(time) = round.image.mirror_cut(self.name).time {
-            let groups = &mut self.memory.groups;
+            let groups = &mut self.loop_state.groups;
             groups.replay(self.cx, self.name, round.image).await?;
             let partial = partial.unwrap_or_else(|| PartialCuts::new(round, groups.state()));
             let partial = self.partial.insert(partial);
@@ -386,8 +386,8 @@ impl Runner<'_> {
         }
         self.report_cut_time(&image, &mut status);
         status.notices.extend(self.settings.notices.iter().cloned());
-        status.notices.extend(self.memory.groups.notices());
-        status.problems.extend(self.memory.groups.overflow());
+        status.notices.extend(self.loop_state.groups.notices());
+        status.problems.extend(self.loop_state.groups.overflow());
         limit_size(&mut status);
 
         let mut statuses = self.cx.statuses.lock();
@@ -411,7 +411,7 @@ impl Runner<'_> {
             return;
         };
         let since = *self.failing_since.get_or_insert_with(|| self.cx.now());
-        let is_lasting = self.cx.now() - since > PATIENCE;
+        let is_lasting = self.cx.now() - since > PROBLEM_DELAY;
         match error {
             MirrorError::Interrupted(reason) if !is_lasting => {
                 status.waiting_for = Some(format!("another attempt: {reason}"));
@@ -423,7 +423,7 @@ impl Runner<'_> {
     /// Adds the time of the last consistent cut to `status`, and a problem if that is too long ago.
     fn report_cut_time(&self, image: &Image, status: &mut MirrorStatus) {
         let cut = image.mirror_cut(self.name);
-        let confirmed_at = match self.memory.confirmed {
+        let confirmed_at = match self.loop_state.confirmed {
             Some((version, time)) if version >= cut.version => Some(time),
             _ => None,
         };

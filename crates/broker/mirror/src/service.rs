@@ -24,7 +24,7 @@ use crate::{
     messages::encode_reply,
     protocol::{Call, MirrorStatus, Reply},
     pull,
-    runner::{self, Memory},
+    runner::{self, LoopState},
     settings::Target,
     source::Source,
     survey::inspect,
@@ -43,7 +43,7 @@ pub struct Mirrors(Arc<Context>);
 struct Running {
     mirror: Arc<Mirror>,
     runs_rounds: bool,
-    memory: Arc<Mutex<Memory>>,
+    loop_state: Arc<Mutex<LoopState>>,
     tasks: Vec<AbortHandle>,
 }
 
@@ -94,14 +94,14 @@ impl Mirrors {
                 let is_valid = |running: &&Running| {
                     running.mirror.id == mirror.id && running.runs_rounds == runs_rounds
                 };
-                let memory = old
+                let loop_state = old
                     .as_ref()
                     .filter(is_valid)
-                    .map(|running| Arc::clone(&running.memory));
+                    .map(|running| Arc::clone(&running.loop_state));
                 let mut running = Running {
                     mirror: Arc::clone(mirror),
                     runs_rounds,
-                    memory: memory.unwrap_or_default(),
+                    loop_state: loop_state.unwrap_or_default(),
                     tasks: Vec::new(),
                 };
                 drop(old);
@@ -134,9 +134,10 @@ impl Mirrors {
         }
         if running.runs_rounds {
             let (cx, name, mirror) = parts();
-            let memory = Arc::clone(&running.memory);
-            let task =
-                async move { runner::run(&cx, &name, &mirror, &mut *memory.lock().await).await };
+            let loop_state = Arc::clone(&running.loop_state);
+            let task = async move {
+                runner::run(&cx, &name, &mirror, &mut *loop_state.lock().await).await
+            };
             running.tasks.push(self.spawn("mirror_rounds", task));
         }
     }

@@ -244,12 +244,12 @@ impl Source {
     pub(crate) async fn offsets<K: Copy + Ord>(
         &self,
         partitions: &BTreeMap<K, TopicPartition>,
-        mark: Mark,
+        kind: OffsetKind,
     ) -> Result<BTreeMap<K, Offset>, MirrorError> {
-        let (spec, isolation) = match mark {
-            Mark::Start => (OffsetSpec::Earliest, IsolationLevel::ReadUncommitted),
-            Mark::Stable => (OffsetSpec::Latest, IsolationLevel::ReadCommitted),
-            Mark::End => (OffsetSpec::Latest, IsolationLevel::ReadUncommitted),
+        let (spec, isolation) = match kind {
+            OffsetKind::Start => (OffsetSpec::Earliest, IsolationLevel::ReadUncommitted),
+            OffsetKind::Stable => (OffsetSpec::Latest, IsolationLevel::ReadCommitted),
+            OffsetKind::End => (OffsetSpec::Latest, IsolationLevel::ReadUncommitted),
         };
         let wanted = partitions
             .values()
@@ -272,7 +272,7 @@ impl Source {
 /// Which offset of a partition to list: the log start offset, the last stable offset or the high
 /// watermark.
 #[derive(Clone, Copy)]
-pub(crate) enum Mark {
+pub(crate) enum OffsetKind {
     Start,
     Stable,
     End,

@@ -10,7 +10,7 @@ use ottla_types::{Offset, PartitionId, PartitionIndex};
 
 use crate::{
     context::MirrorError,
-    source::{Listing, Mark, Partitions, Source, is_data},
+    source::{Listing, OffsetKind, Partitions, Source, is_data},
 };
 
 const FETCH_BYTES: i32 = 1 << 20;
@@ -18,14 +18,14 @@ const GROUPS_MAX: usize = 100;
 
 /// Tracks the offset commits that consumer groups have made on the source since the promotion.
 #[derive(Default)]
-pub(crate) struct Aftermath {
+pub(crate) struct SourceActivity {
     /// How far each partition of `__consumer_offsets` has been read.
     positions: BTreeMap<i32, Offset>,
     /// The groups that have committed an offset for a promoted topic on the source.
     groups: BTreeSet<String>,
 }
 
-impl Aftermath {
+impl SourceActivity {
     /// Adds to `problems` the records, topics and offset commits that exist only on the source.
     pub(crate) async fn report(
         &mut self,
@@ -35,7 +35,7 @@ impl Aftermath {
         problems: &mut Vec<String>,
     ) -> Result<(), MirrorError> {
         let listing = source.list(&[]).await?;
-        problems.extend(stray_writes(source, &listing, image, mirror).await?);
+        problems.extend(uncopied_writes(source, &listing, image, mirror).await?);
         let was_promoted = |id| mirror.promoted.contains(&id);
         let new = listing.topics.iter().filter(|(name, topic)| {
             is_data(name) && image.topic(name).is_none() && !topic.id.is_some_and(was_promoted)
@@ -74,7 +74,7 @@ impl Aftermath {
                 .iter()
                 .filter_map(|id| image.topic_name(*id)),
         );
-        for (index, end) in source.offsets(&listing.led(&all), Mark::End).await? {
+        for (index, end) in source.offsets(&listing.led(&all), OffsetKind::End).await? {
             let copied = mirror
                 .offsets_ends
                 .get(index.unsigned_abs() as usize)
@@ -109,7 +109,7 @@ impl Aftermath {
 }
 
 /// Returns a problem for each promoted topic that has records on the source which were not copied.
-async fn stray_writes(
+async fn uncopied_writes(
     source: &Source,
     listing: &Listing,
     image: &Image,
@@ -131,7 +131,7 @@ async fn stray_writes(
         }
     }
     let mut surplus = BTreeMap::<_, i64>::new();
-    for (id, end) in source.offsets(&listing.led(&all), Mark::End).await? {
+    for (id, end) in source.offsets(&listing.led(&all), OffsetKind::End).await? {
         let copied = image
             .partition(id)
             .and_then(|record| Some(record.inherited().promotion.as_ref()?.bounds.end));

@@ -13,7 +13,7 @@ use ottla_types::Offset;
 use crate::{
     context::MirrorError,
     settings::{self, BY_DEFAULT, Target},
-    source::{Listing, Mark, Source, connect_to_source, is_data},
+    source::{Listing, OffsetKind, Source, connect_to_source, is_data},
     users,
 };
 
@@ -139,8 +139,8 @@ pub(crate) async fn inspect(
         })
     });
     let all = BTreeMap::from_iter(all);
-    let starts = source.offsets(&all, Mark::Start).await?;
-    let ends = source.offsets(&all, Mark::End).await?;
+    let starts = source.offsets(&all, OffsetKind::Start).await?;
+    let ends = source.offsets(&all, OffsetKind::End).await?;
     let mut probes = Vec::new();
     for (name, topic) in &listing.topics {
         let keys = topic.partitions.keys().map(|index| (name.as_str(), *index));

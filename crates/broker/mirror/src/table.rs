@@ -56,7 +56,7 @@ pub(crate) struct Table {
     /// transaction committed it.
     unmarked: Option<i64>,
     /// How many more entries fit in the table.
-    room: usize,
+    free_entries: usize,
 }
 
 /// Why a batch could not be applied to a [`Table`]. The table must then be discarded.
@@ -85,7 +85,7 @@ impl Table {
             open: BTreeMap::new(),
             first_batches: BTreeMap::new(),
             unmarked: None,
-            room: entries_max,
+            free_entries: entries_max,
         }
     }
 
@@ -127,7 +127,7 @@ impl Table {
                 is_tombstone: record.is_tombstone,
             };
             if entries.insert(hash, entry).is_none() {
-                self.room = self.room.checked_sub(1).ok_or(TableError::Full)?;
+                self.free_entries = self.free_entries.checked_sub(1).ok_or(TableError::Full)?;
             }
         }
         Ok(())
@@ -177,12 +177,12 @@ impl Table {
         }
         let entries = self.open.remove(&producer_id).unwrap_or_default();
         let before = self.committed.len();
-        self.room += entries.len();
+        self.free_entries += entries.len();
         for (hash, entry) in entries.into_iter().filter(|_| commit) {
             let last = self.committed.entry(hash).or_insert(entry);
             *last = entry.max(*last);
         }
-        self.room -= self.committed.len() - before;
+        self.free_entries -= self.committed.len() - before;
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
     context::{Context, MirrorError, fitting},
     protocol::{Fault, MirrorStatus, Progress},
     settings::{Target, copied_acls, topic_configs},
-    source::{Listing, Mark, Partitions, Source, is_data},
+    source::{Listing, OffsetKind, Partitions, Source, is_data},
     sync::send_changes,
 };
 
@@ -168,8 +168,8 @@ async fn describe(
         indexes(topic).map(move |index| ((name, index), TopicPartition::new(name, index)))
     });
     let all = BTreeMap::from_iter(all);
-    let starts = source.offsets(&all, Mark::Start).await?;
-    let stables = source.offsets(&all, Mark::Stable).await?;
+    let starts = source.offsets(&all, OffsetKind::Start).await?;
+    let stables = source.offsets(&all, OffsetKind::Stable).await?;
     let describe = |&(name, topic): &(&str, &Topic)| {
         let unique = cx.host.new_id();
         let mut configs = configs.remove(name).unwrap_or_default();
@@ -252,8 +252,8 @@ pub(crate) async fn advance(
             .get(id)
             .is_some_and(|own| own.fault == Some(Fault::OutOfRange))
     });
-    let starts = source.offsets(&outside, Mark::Start).await?;
-    let ends = source.offsets(&outside, Mark::End).await?;
+    let starts = source.offsets(&outside, OffsetKind::Start).await?;
+    let ends = source.offsets(&outside, OffsetKind::End).await?;
     let mut advanced = Vec::new();
     let mut reported = BTreeSet::new();
     for (id, partition) in partitions {

@@ -59,7 +59,7 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
             if began.ms_since(started) > BROKERS_START_MS {
                 result = result.and(check_restore(&image));
             }
-            cx.conclude("backup", result);
+            cx.record_result("backup", result);
             cx.sleep_ms(interval_ms.min(200)).await;
             continue;
         }
@@ -71,7 +71,7 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
             };
             rounds.publish(owner_epoch).await
         };
-        cx.conclude("backup", round.await);
+        cx.record_result("backup", round.await);
         cx.sleep_ms(interval_ms.saturating_sub(cx.broker.clock().now().ms_since(began)))
             .await;
     }

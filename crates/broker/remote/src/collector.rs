@@ -50,10 +50,10 @@ pub(crate) async fn run(cx: &Context) {
         let is_held = cx.broker.holds_retention();
         if !cx.is_in_charge(&image) || is_held || is_restoring() {
             collector = Collector::default();
-            cx.conclude("deletion", Ok(()));
+            cx.record_result("deletion", Ok(()));
             continue;
         }
-        cx.conclude("deletion", collector.collect(cx, image).await);
+        cx.record_result("deletion", collector.collect(cx, image).await);
     }
 }
 

@@ -197,7 +197,7 @@ impl Context {
     }
 
     /// Records the result of a task's attempt, for the log and the health check.
-    pub(crate) fn conclude(&self, task: &'static str, result: Result<(), RemoteError>) {
+    pub(crate) fn record_result(&self, task: &'static str, result: Result<(), RemoteError>) {
         let now = self.broker.clock().now();
         let mut state = self.state.lock();
         let State { tasks, logged, .. } = &mut *state;

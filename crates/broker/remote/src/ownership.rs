@@ -71,7 +71,7 @@ pub(crate) async fn run(cx: &Context) {
         // Do not report the first few failures at startup: another broker usually writes the
         // ownership record of a new bucket within a moment.
         if !is_starting || backoff.failures() > 5 {
-            cx.conclude("ownership", result);
+            cx.record_result("ownership", result);
         }
         let interval_ms = cx
             .config
@@ -183,7 +183,7 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
     }
     let mut owner = cx.bucket.owner().await?;
     let is_first = cx.broker.runs_cluster_jobs(&image);
-    if is_first && let Some(owner_epoch) = claimable(cx, &image, owner.as_ref()) {
+    if is_first && let Some(owner_epoch) = available_owner_epoch(cx, &image, owner.as_ref()) {
         info!(owner_epoch, "claiming the bucket");
         let claim = Owner {
             owner_epoch,
@@ -225,7 +225,7 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
 }
 
 /// Returns the owner epoch for which this cluster may write an ownership record, if any.
-fn claimable(cx: &Context, image: &Image, owner: Option<&Owner>) -> Option<u64> {
+fn available_owner_epoch(cx: &Context, image: &Image, owner: Option<&Owner>) -> Option<u64> {
     match owner {
         // Take a bucket without an owner only if this cluster has never used a bucket. Otherwise
         // the URL is probably wrong, or the directory is not mounted.

@@ -112,14 +112,14 @@ impl Tiering {
                     progress.is_running = true;
                 }
             }
-            cx.conclude("erasure", erasure);
+            cx.record_result("erasure", erasure);
             let attempts = all
                 .values()
                 .flat_map(|progress| [&progress.uploads, &progress.maintenance]);
             let problem = attempts
                 .filter_map(|attempts| attempts.problem.clone())
                 .next();
-            cx.conclude(
+            cx.record_result(
                 "upload",
                 problem.map(RemoteError::Refused).map_or(Ok(()), Err),
             );
@@ -128,7 +128,7 @@ impl Tiering {
                     true => Ok(()),
                     false => cx.change(RemoteCommand::Trim(starts)).await,
                 };
-                cx.conclude("retention", trimmed);
+                cx.record_result("retention", trimmed);
                 cx.broker
                     .clock()
                     .sleep(Duration::from_millis(cx.config.task_interval_ms))
@@ -260,7 +260,7 @@ impl Tiering {
         let _slot = self.slot(cx, id).await;
         let (log, settings) = current(cx, id)?;
         let remote = remote_log(&log);
-        if is_needless(&log, &settings) {
+        if can_drop_remote_log(&log, &settings) {
             let start = remote.start;
             let now = cx.broker.time().timestamp;
             let version = names::next_number(remote.version, cx.owner_epoch().unwrap_or(0), now);
@@ -327,7 +327,7 @@ impl Progress {
             && (from < log.reader.closed_offset() || has_grown() || self.has_enough(cx));
         self.needs_maintenance(cx, log)
             || !self.uploads.is_clean()
-            || is_needless(log, settings)
+            || can_drop_remote_log(log, settings)
             || (cx.owner_epoch().is_some()
                 && (may_upload || self.has_new_start(log) || needs_repair(cx, log)))
     }
@@ -397,7 +397,7 @@ fn check_erasure(log: &LedLog, settings: &TopicSettings) -> Result<(), RemoteErr
 
 /// Returns whether the remote log can be dropped: uploads are off for good, and the local log has
 /// all its records.
-fn is_needless(log: &LedLog, settings: &TopicSettings) -> bool {
+fn can_drop_remote_log(log: &LedLog, settings: &TopicSettings) -> bool {
     let remote = remote_log(log);
     let is_paused = settings.config.remote_storage_enable && remote.start < remote.end;
     !settings.is_uploaded

@@ -37,8 +37,8 @@ use crate::files::write_bytes_at;
 
 pub(crate) use block::JournalEntry;
 use descriptors::{Descriptors, Lent};
-pub(crate) use marker::Link;
-use marker::{LinkedSegment, SegmentKey};
+pub(crate) use marker::JournalMarker;
+use marker::{JournaledSegment, SegmentKey};
 
 /// Entries are written in blocks of at most this size, which bounds the write buffer.
 const BLOCK_BYTES_MAX: usize = 1 << 20;
@@ -62,7 +62,7 @@ pub(crate) struct Journal {
     /// A random id, new in each process. It also starts every block, so that record contents cannot
     /// be mistaken for a block.
     id: u64,
-    next_link: AtomicU64,
+    next_marker: AtomicU64,
     state: Mutex<State>,
     buffers: buffer::Buffers,
     /// The contents of the previous process's journal, read on first use.
@@ -105,7 +105,7 @@ struct JournalFile {
 
 #[derive(Debug)]
 struct DirtySegment {
-    segment: Arc<LinkedSegment>,
+    segment: Arc<JournaledSegment>,
     /// The sequence number of the oldest journal file that has unsynced data of this segment.
     sequence: u64,
     /// Bytes journaled since the segment's writeback was last started.
@@ -130,7 +130,7 @@ impl Journal {
             dir,
             config,
             id: high ^ low,
-            next_link: AtomicU64::new(0),
+            next_marker: AtomicU64::new(0),
             state: Mutex::default(),
             buffers: buffer::Buffers::default(),
             previous: Mutex::default(),

@@ -101,7 +101,7 @@ pub struct LogDir {
     high_watermarks: high_watermarks::RecentHighWatermarks,
     new_logs: new_logs::NewLogs,
     reservations: NameReservations,
-    parking: set_aside::Parking,
+    set_aside_state: set_aside::SetAsideState,
     /// The partition directories that hold another partition's log, found by at most one search.
     /// See [`LogDir::ensure_not_swapped`].
     misplaced: OnceLock<BTreeMap<Key, String>>,
@@ -188,7 +188,7 @@ impl LogDir {
             checkpoints: Mutex::new(checkpoints),
             checkpoints_on_disk: Mutex::new(on_disk),
             reservations: NameReservations::default(),
-            parking: set_aside::Parking::default(),
+            set_aside_state: set_aside::SetAsideState::default(),
             misplaced: OnceLock::new(),
             probe,
             lock,

@@ -35,7 +35,7 @@ const LOG_START_PREFIX: &str = "log-start-";
 /// Prefix of the Ottla-specific empty file whose name records the partition and its active segment.
 const LOG_ACTIVE_PREFIX: &str = "log-active-";
 const JOURNAL_PREFIX: &str = "ottla-journal.";
-const LINK_INFIX: &str = "journal.";
+const MARKER_INFIX: &str = "journal.";
 
 /// Kafka's metadata log, which `kafka-storage.sh format` may create. Not a partition.
 pub(crate) const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";
@@ -244,13 +244,13 @@ pub(crate) fn parse_journal_file(name: &str) -> Option<(u64, JournalName)> {
 /// Formats the name of a journal marker, the empty file that ties segments to their journal
 /// entries.
 pub(crate) fn journal_marker(base_offset: Offset, id: u64, number: u64) -> String {
-    segment_file(base_offset, &format!("{LINK_INFIX}{id:016x}.{number}"))
+    segment_file(base_offset, &format!("{MARKER_INFIX}{id:016x}.{number}"))
 }
 
 /// Parses the name of a journal marker. Returns its base offset, journal id and marker number.
 pub(crate) fn parse_journal_marker(name: &str) -> Option<(Offset, u64, u64)> {
     let (base_offset, suffix) = parse_segment_file(name)?;
-    let (id, number) = parse_journal_id_and_number(suffix.strip_prefix(LINK_INFIX)?)?;
+    let (id, number) = parse_journal_id_and_number(suffix.strip_prefix(MARKER_INFIX)?)?;
     Some((base_offset, id, number))
 }
 

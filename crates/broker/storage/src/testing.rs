@@ -147,7 +147,7 @@ impl MemFiles {
     pub fn after_power_cut(&self, seed: u64) -> MemFiles {
         let mut seeded = Seeded(seed);
         let inner = self.inner.lock();
-        let mut names = inner.names_after_power_cut(&mut seeded);
+        let mut names = inner.names_after_power_loss(&mut seeded);
         for node in names.values_mut() {
             if let Node::File(bytes) = node {
                 let survived = survive(&bytes.lock(), &mut seeded);

@@ -44,7 +44,7 @@ pub(crate) async fn run(cx: &Context) {
         changes.mark_unchanged();
         let image = cx.broker.image();
         let Some((point, targets)) = next_targets(cx, &image, backoff.failures().into()) else {
-            cx.conclude("restore", Ok(()));
+            cx.record_result("restore", Ok(()));
             filled.clear();
             backoff.reset();
             if changes.changed().await.is_err() {
@@ -68,7 +68,7 @@ pub(crate) async fn run(cx: &Context) {
         }
         // Do not report the first failure: the first attempt may come before the logs are open.
         if backoff.failures() != 1 {
-            cx.conclude("restore", result);
+            cx.record_result("restore", result);
         }
     }
 }

@@ -16,7 +16,7 @@ pub(crate) async fn run(cx: &Context) {
     loop {
         cx.sleep_ms(cx.config.task_interval_ms).await;
         if cx.owner_epoch().is_some() {
-            cx.conclude("history", check_new_leaders(cx, &mut checked).await);
+            cx.record_result("history", check_new_leaders(cx, &mut checked).await);
         }
     }
 }

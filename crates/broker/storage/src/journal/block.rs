@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 use ottla_format::{JOURNAL_BLOCK, JOURNAL_BLOCK_V2};
 use ottla_types::{Level, Offset};
 
-use super::marker::LinkedSegment;
+use super::marker::JournaledSegment;
 use crate::files::PAGE_BYTES;
 
 const ENVELOPE_BYTES: usize = ottla_format::HEADER_BYTES;
@@ -28,7 +28,7 @@ const ENTRY_HEADER_BYTES: usize = 28;
 /// Consecutive batches of one segment.
 #[derive(Debug)]
 pub(crate) struct JournalEntry {
-    pub(crate) segment: Arc<LinkedSegment>,
+    pub(crate) segment: Arc<JournaledSegment>,
     /// The position of the first batch in the segment file.
     pub(crate) position: u64,
     pub(crate) batches: SmallVec<[Bytes; 4]>,
@@ -38,7 +38,7 @@ pub(crate) struct JournalEntry {
 /// An entry that was read from a journal file. Sorts by marker number, segment and position.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StoredEntry {
-    pub(super) link: u64,
+    pub(super) marker: u64,
     /// The base offset of the entry's segment. `None` in the format of feature level 1.
     pub(super) base_offset: Option<Offset>,
     pub(super) position: u64,
@@ -61,7 +61,7 @@ pub(super) fn encode<'a>(id: u64, entries: &[&JournalEntry], buffer: &'a mut [u8
     let block = &mut buffer[..fit(entries, usize::MAX).map_or(0, |(_, size)| size)];
     let mut rest = &mut block[HEADER_BYTES..];
     for entry in entries {
-        rest.put_u64(entry.segment.key.link);
+        rest.put_u64(entry.segment.key.marker);
         rest.put_i64(entry.segment.key.base_offset.get());
         rest.put_u64(entry.position);
         rest.put_uint(entry.bytes as u64, 4);
@@ -102,7 +102,7 @@ fn checked_body(id: u64, block: Bytes) -> Option<(Bytes, Level)> {
 }
 
 fn take_entry(body: &mut Bytes, level: Level) -> Option<StoredEntry> {
-    let link = body.try_get_u64().ok()?;
+    let marker = body.try_get_u64().ok()?;
     let base_offset = match level >= JOURNAL_BLOCK_V2.level {
         true => Some(Offset::new(body.try_get_i64().ok()?)?),
         false => None,
@@ -110,7 +110,7 @@ fn take_entry(body: &mut Bytes, level: Level) -> Option<StoredEntry> {
     let position = body.try_get_u64().ok()?;
     let length = body.try_get_u32().ok()? as usize;
     (length <= body.len()).then(|| StoredEntry {
-        link,
+        marker,
         base_offset,
         position,
         batches: body.split_to(length),
@@ -129,11 +129,11 @@ mod tests {
         let path = dir.path().join("segment");
         let segment = crate::OsFiles.open(&path, Access::Create).unwrap();
         let key = crate::journal::marker::SegmentKey {
-            link: 2,
+            marker: 2,
             base_offset: Offset::saturating(7),
         };
         let entry = JournalEntry {
-            segment: LinkedSegment::new(key, segment, dir.path().into()),
+            segment: JournaledSegment::new(key, segment, dir.path().into()),
             position: 3,
             batches: smallvec::smallvec![Bytes::from_static(b"batch")],
             bytes: 5,
@@ -149,7 +149,7 @@ mod tests {
         let mut entries = Vec::new();
         decode(1, &block.into(), &mut entries);
         let expected = StoredEntry {
-            link: 2,
+            marker: 2,
             base_offset: None,
             position: 3,
             batches: Bytes::from_static(b"batch"),

@@ -22,24 +22,24 @@ use crate::segment::Segment;
 
 /// A journal marker file, and the segments whose journal entries it keeps valid.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct JournalMarker {
     pub(crate) path: PathBuf,
     /// The sealed segments, oldest first.
-    pub(super) sealed: Vec<Arc<LinkedSegment>>,
-    pub(super) newest: Arc<LinkedSegment>,
+    pub(super) sealed: Vec<Arc<JournaledSegment>>,
+    pub(super) newest: Arc<JournaledSegment>,
 }
 
 /// How journal entries name a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SegmentKey {
     /// The number of the journal marker that covers the segment. It is unique within one journal.
-    pub(super) link: u64,
+    pub(super) marker: u64,
     pub(super) base_offset: Offset,
 }
 
 /// A segment that can have journal entries.
 #[derive(Debug)]
-pub(crate) struct LinkedSegment {
+pub(crate) struct JournaledSegment {
     pub(super) key: SegmentKey,
     pub(super) file: Arc<dyn File>,
     pub(super) dir: Arc<Path>,
@@ -47,9 +47,9 @@ pub(crate) struct LinkedSegment {
     has_durable_name: AtomicBool,
 }
 
-impl Link {
+impl JournalMarker {
     /// Returns the segment to which new entries belong.
-    pub(crate) fn newest(&self) -> &Arc<LinkedSegment> {
+    pub(crate) fn newest(&self) -> &Arc<JournaledSegment> {
         &self.newest
     }
 
@@ -71,7 +71,8 @@ impl Link {
             base_offset: segment.base_offset,
             ..self.newest.key
         };
-        let next = LinkedSegment::new(key, Arc::clone(&segment.file), Arc::clone(&self.newest.dir));
+        let next =
+            JournaledSegment::new(key, Arc::clone(&segment.file), Arc::clone(&self.newest.dir));
         self.sealed.push(std::mem::replace(&mut self.newest, next));
     }
 
@@ -94,14 +95,18 @@ impl Link {
         state.remove_file(&self.path)
     }
 
-    fn segments(&self) -> impl Iterator<Item = &Arc<LinkedSegment>> {
+    fn segments(&self) -> impl Iterator<Item = &Arc<JournaledSegment>> {
         self.sealed.iter().chain([&self.newest])
     }
 }
 
-impl LinkedSegment {
-    pub(super) fn new(key: SegmentKey, file: Arc<dyn File>, dir: Arc<Path>) -> Arc<LinkedSegment> {
-        Arc::new(LinkedSegment {
+impl JournaledSegment {
+    pub(super) fn new(
+        key: SegmentKey,
+        file: Arc<dyn File>,
+        dir: Arc<Path>,
+    ) -> Arc<JournaledSegment> {
+        Arc::new(JournaledSegment {
             key,
             file,
             dir,
@@ -124,56 +129,60 @@ impl LinkedSegment {
 impl Journal {
     /// Creates a journal marker file for `segment` in `dir`. The caller must sync the marker and
     /// the directory before it journals any batch of the segment.
-    pub(crate) fn link(&self, dir: &Path, segment: &Segment) -> Result<Link, DiskError> {
+    pub(crate) fn create_marker(
+        &self,
+        dir: &Path,
+        segment: &Segment,
+    ) -> Result<JournalMarker, DiskError> {
         let key = SegmentKey {
-            link: self.next_link.fetch_add(1, Ordering::Relaxed),
+            marker: self.next_marker.fetch_add(1, Ordering::Relaxed),
             base_offset: segment.base_offset,
         };
-        let path = self.link_path(dir, key);
+        let path = self.marker_path(dir, key);
         let created = self.dir.files.open(&path, Access::Create);
         self.dir.check_read("create", &path, created)?;
-        let link = Link {
+        let marker = JournalMarker {
             path,
             sealed: Vec::new(),
-            newest: LinkedSegment::new(key, Arc::clone(&segment.file), dir.into()),
+            newest: JournaledSegment::new(key, Arc::clone(&segment.file), dir.into()),
         };
         // The directory already counts as synced, because the caller syncs it before the segment
         // gets its first journal entry.
-        link.on_dir_synced();
-        Ok(link)
+        marker.on_dir_synced();
+        Ok(marker)
     }
 
     /// Renames `marker` so that it no longer covers the segments below `offset`. Those segments and
     /// the directory must have been synced since the segments were sealed. The rename is not synced
     /// here: the cleaner syncs the directory before it replaces a segment.
-    pub(crate) fn advance(&self, link: &mut Link, offset: Offset) -> io::Result<()> {
-        let count = link
+    pub(crate) fn advance(&self, marker: &mut JournalMarker, offset: Offset) -> io::Result<()> {
+        let count = marker
             .sealed
             .partition_point(|segment| segment.key.base_offset < offset);
         if count > 0 {
-            let first = link.sealed.get(count).unwrap_or(&link.newest);
-            let path = self.link_path(&first.dir, first.key);
-            self.dir.files.rename(&link.path, &path)?;
-            link.path = path;
-            self.release(&link.sealed[..count]);
-            link.sealed.drain(..count);
+            let first = marker.sealed.get(count).unwrap_or(&marker.newest);
+            let path = self.marker_path(&first.dir, first.key);
+            self.dir.files.rename(&marker.path, &path)?;
+            marker.path = path;
+            self.release(&marker.sealed[..count]);
+            marker.sealed.drain(..count);
         }
         Ok(())
     }
 
     /// Stops tracking the segments of a journal marker that was removed.
-    pub(crate) fn forget(&self, link: &Link) {
-        self.release(link.segments());
+    pub(crate) fn forget(&self, marker: &JournalMarker) {
+        self.release(marker.segments());
     }
 
-    fn release<'a>(&self, segments: impl IntoIterator<Item = &'a Arc<LinkedSegment>>) {
+    fn release<'a>(&self, segments: impl IntoIterator<Item = &'a Arc<JournaledSegment>>) {
         let mut state = self.state.lock();
         for segment in segments {
             state.dirty.remove(&segment.key);
         }
     }
 
-    fn link_path(&self, dir: &Path, key: SegmentKey) -> PathBuf {
-        dir.join(names::journal_marker(key.base_offset, self.id, key.link))
+    fn marker_path(&self, dir: &Path, key: SegmentKey) -> PathBuf {
+        dir.join(names::journal_marker(key.base_offset, self.id, key.marker))
     }
 }

@@ -11,7 +11,7 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::Offset;
 
 use super::block::{self, StoredEntry};
-use super::{Journal, Link, LinkedSegment, SegmentKey};
+use super::{Journal, JournalMarker, JournaledSegment, SegmentKey};
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
 use crate::files::{
@@ -50,20 +50,23 @@ impl Journal {
     /// Returns the journal markers, which the caller must remove before it appends to the log.
     /// Marks the log as damaged if its journal is incomplete, or if a segment that was durable is
     /// gone.
-    pub(crate) fn replay(&self, dir: &Path) -> Result<Vec<Link>, DiskError> {
-        let mut links = Vec::new();
+    pub(crate) fn replay(&self, dir: &Path) -> Result<Vec<JournalMarker>, DiskError> {
+        let mut markers = Vec::new();
         let entries = check_partition_read("list", dir, self.dir.files.list(dir))?;
         let mut found = FoundSegments::among(&entries);
         for entry in &entries {
-            let Some((base_offset, id, link)) = names::parse_journal_marker(&entry.name) else {
+            let Some((base_offset, id, marker)) = names::parse_journal_marker(&entry.name) else {
                 continue;
             };
-            let first = SegmentKey { link, base_offset };
+            let first = SegmentKey {
+                marker,
+                base_offset,
+            };
             // A marker from this process needs no replay: its batches are still in the page cache,
             // or in an in-memory tail that is written when the segment is opened.
             let previous = (id != self.id).then(|| self.read_previous()).transpose()?;
             let journal = previous.as_ref().and_then(|previous| previous.get(&id));
-            let stored = journal.map_or(&[][..], |journal| journal.entries_of(link));
+            let stored = journal.map_or(&[][..], |journal| journal.entries_of(marker));
             for missing in found.missing(stored, base_offset) {
                 // A segment that was once durable is lost, and the journal may have only some of
                 // its batches.
@@ -86,19 +89,19 @@ impl Journal {
                 let oldest = sealed.first().unwrap_or(&newest);
                 self.dir.write_damage_marker(dir, oldest.key.base_offset)?;
             }
-            links.push(Link {
+            markers.push(JournalMarker {
                 path: dir.join(&entry.name),
                 sealed,
                 newest,
             });
         }
-        for link in &links {
+        for marker in &markers {
             // Free the disk space that was reserved beyond the end of the file for an in-memory
             // tail. A failure only wastes that space.
-            let file = &link.newest.file;
+            let file = &marker.newest.file;
             let _ = file.size().and_then(|size| file.set_size(size));
         }
-        Ok(links)
+        Ok(markers)
     }
 
     /// Opens or creates the segments from `first` on, and writes their entries.
@@ -108,7 +111,7 @@ impl Journal {
         first: SegmentKey,
         found: &FoundSegments,
         stored: &[StoredEntry],
-    ) -> Result<Vec<Arc<LinkedSegment>>, DiskError> {
+    ) -> Result<Vec<Arc<JournaledSegment>>, DiskError> {
         let write = |&base_offset: &Offset| {
             let path = dir.join(names::segment_file(base_offset, names::LOG));
             let file =
@@ -119,7 +122,7 @@ impl Journal {
                         .check_write("replay", &path, write_entries(entries, &*file))?;
                 }
             }
-            Ok(LinkedSegment::new(
+            Ok(JournaledSegment::new(
                 SegmentKey {
                     base_offset,
                     ..first
@@ -219,9 +222,9 @@ impl StoredJournal {
             })
     }
 
-    fn entries_of(&self, link: u64) -> &[StoredEntry] {
-        let entries = &self.entries[self.entries.partition_point(|entry| entry.link < link)..];
-        &entries[..entries.partition_point(|entry| entry.link == link)]
+    fn entries_of(&self, marker: u64) -> &[StoredEntry] {
+        let entries = &self.entries[self.entries.partition_point(|entry| entry.marker < marker)..];
+        &entries[..entries.partition_point(|entry| entry.marker == marker)]
     }
 }
 

@@ -226,7 +226,7 @@ impl Log {
             // A partial write was truncated, but only an fsync of the segment makes that durable.
             // Stop journaling: a replay would keep the partial batch, and recovery would then
             // truncate the log there and lose the later segments.
-            self.journaling.retire_link();
+            self.journaling.retire_marker();
         }
         written?;
         self.journaling

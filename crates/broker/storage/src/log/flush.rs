@@ -17,7 +17,7 @@ use crate::derived::{DerivedFiles, PendingEpochs, PendingSnapshot};
 use crate::dir_state::DirState;
 use crate::error::{DiskError, LogError};
 use crate::files::File;
-use crate::journal::Link;
+use crate::journal::JournalMarker;
 use crate::names;
 use crate::reader::Shared;
 use crate::segment::Segment;
@@ -30,7 +30,7 @@ pub struct FlushJob {
     generation: u64,
     up_to: Offset,
     sealed: Vec<Arc<Segment>>,
-    retired_links: Vec<Arc<Link>>,
+    retired_markers: Vec<Arc<JournalMarker>>,
     active: Option<Arc<dyn File>>,
     dir_changes: u64,
     sync_dir: bool,
@@ -39,7 +39,7 @@ pub struct FlushJob {
     log_start_offset: Offset,
     /// The path of the active segment's journal marker, if the marker may be new. The marker is
     /// synced along with the directory.
-    link: Option<PathBuf>,
+    marker: Option<PathBuf>,
     derived: Arc<DerivedFiles>,
     /// The leader epochs and the log's shared state, which are needed to write `snapshots`. `None`
     /// if there are no snapshots.
@@ -56,7 +56,7 @@ pub struct FlushDone {
     generation: u64,
     up_to: Offset,
     sealed: Vec<Arc<Segment>>,
-    retired_links: Vec<Arc<Link>>,
+    retired_markers: Vec<Arc<JournalMarker>>,
     dir_changes: u64,
     sealed_end: Offset,
     /// The log start offset at the start of the job, if the job has synced the directory.
@@ -127,7 +127,7 @@ impl FlushJob {
             generation: self.generation,
             up_to: self.up_to,
             sealed: self.sealed,
-            retired_links: self.retired_links,
+            retired_markers: self.retired_markers,
             dir_changes: self.dir_changes,
             sealed_end: self.sealed_end,
             durable_start: self.sync_dir.then_some(self.log_start_offset),
@@ -149,18 +149,19 @@ impl FlushJob {
         }
         // Compaction may replace a sealed segment after this flush, so no journal marker may still
         // cover the segment.
-        for link in &self.retired_links {
-            link.remove(&self.state)?;
+        for marker in &self.retired_markers {
+            marker.remove(&self.state)?;
         }
-        let sync_dir = || match &self.link {
-            Some(link) => self
-                .state
-                .sync_both(|| self.state.sync_if_present(link), || self.sync_entries()),
+        let sync_dir = || match &self.marker {
+            Some(marker) => self.state.sync_both(
+                || self.state.sync_if_present(marker),
+                || self.sync_entries(),
+            ),
             None => self.sync_entries(),
         };
         let sync_file = |file: &dyn File| self.state.check_sync("sync", &self.dir, sync(file));
         match (
-            self.sync_dir || !self.retired_links.is_empty(),
+            self.sync_dir || !self.retired_markers.is_empty(),
             &self.active,
         ) {
             (true, Some(file)) => self.state.sync_both(sync_dir, || sync_file(&**file))?,
@@ -230,7 +231,7 @@ impl Log {
     /// Returns whether a flush has more to do than making the active segment's data durable.
     fn has_file_work(&self) -> bool {
         self.flushed.has_file_work(self.dir.state())
-            || !self.journaling.retired_links().is_empty()
+            || !self.journaling.retired_markers().is_empty()
             || self.producers.has_pending_snapshots()
     }
 
@@ -289,15 +290,15 @@ impl Log {
         let active = (self.flushed.offset().max(sealed_end) < up_to)
             .then(|| Arc::clone(&self.segments.active().segment.file));
         let sync_dir = self.flushed.dir_sync().is_due();
-        let link = self.journaling.link().filter(|_| has_batches && sync_dir);
+        let marker = self.journaling.marker().filter(|_| has_batches && sync_dir);
         Some(FlushJob {
             state: Arc::clone(self.dir.state()),
             dir: self.dir.path().to_owned(),
             generation: self.generation,
             up_to,
             sealed: self.flushed.unsynced().to_vec(),
-            retired_links: self.journaling.retired_links().to_vec(),
-            link: link.map(|link| link.path.clone()),
+            retired_markers: self.journaling.retired_markers().to_vec(),
+            marker: marker.map(|marker| marker.path.clone()),
             sealed_end,
             log_start_offset: self.start.offset(),
             active,
@@ -339,7 +340,7 @@ impl Log {
             done.up_to,
             self.log_end_offset()
         );
-        self.journaling.forget_links(&done.retired_links);
+        self.journaling.forget_markers(&done.retired_markers);
         self.journaling.release_below(&self.dir, done.sealed_end)?;
         self.flushed
             .on_flushed(done.up_to, &done.sealed, done.dir_changes);
@@ -347,10 +348,10 @@ impl Log {
             self.start.set_deletable_below(start.min(done.sealed_end));
             self.segments.on_durable(&self.dir, done.sealed_end);
         }
-        if let Some(link) = self.journaling.link()
+        if let Some(marker) = self.journaling.marker()
             && !self.flushed.dir_sync().is_due()
         {
-            link.on_dir_synced();
+            marker.on_dir_synced();
         }
         self.flushed.remove_obsolete_floor(&self.dir)?;
         // Prune only after writing a snapshot, because the cost grows with the number of segments.
@@ -396,7 +397,7 @@ impl Log {
                 file.sync()
             })?;
         }
-        self.journaling.remove_links(&self.dir)?;
+        self.journaling.remove_markers(&self.dir)?;
         self.ensure_producer_state()?;
         self.epochs.mark_changed();
         let epochs = self.epochs.pending();

@@ -25,7 +25,7 @@ pub(super) struct FlushState {
     offset: Offset,
     /// The journal syncs that end above `offset`, oldest first. Each starts where the previous one
     /// ends.
-    commits: VecDeque<PendingCommit>,
+    syncs: VecDeque<PendingSync>,
     /// The copy of the log's offsets that the checkpoint writer reads from another thread.
     live: Arc<LiveOffsets>,
     /// Sealed segments that are not known to be durable.
@@ -35,7 +35,7 @@ pub(super) struct FlushState {
 }
 
 #[derive(Debug)]
-struct PendingCommit {
+struct PendingSync {
     up_to: Offset,
     is_durable: bool,
 }
@@ -45,7 +45,7 @@ impl FlushState {
     pub(super) fn new(offset: Offset, live: Arc<LiveOffsets>, floor: RecoveryFloor) -> FlushState {
         FlushState {
             offset,
-            commits: VecDeque::new(),
+            syncs: VecDeque::new(),
             live,
             unsynced: Vec::new(),
             dir_sync: DirSync::default(),
@@ -62,13 +62,11 @@ impl FlushState {
     /// Returns what the flushed offset will be once the journal syncs in flight have completed.
     #[inline]
     pub(super) fn expected_offset(&self) -> Offset {
-        self.commits
-            .back()
-            .map_or(self.offset, |commit| commit.up_to)
+        self.syncs.back().map_or(self.offset, |sync| sync.up_to)
     }
 
-    pub(super) fn on_commit_begun(&mut self, up_to: Offset) {
-        self.commits.push_back(PendingCommit {
+    pub(super) fn on_journal_sync_begun(&mut self, up_to: Offset) {
+        self.syncs.push_back(PendingSync {
             up_to,
             is_durable: false,
         });
@@ -77,14 +75,14 @@ impl FlushState {
     /// Records the result of a journal sync. The flushed offset advances only once all earlier
     /// journal syncs have succeeded too. After a failed journal sync, only a flush can advance it
     /// further.
-    pub(super) fn on_commit_ended(&mut self, up_to: Offset, is_durable: bool) {
-        let Some(at) = self.commits.iter().position(|commit| commit.up_to == up_to) else {
+    pub(super) fn on_journal_sync_ended(&mut self, up_to: Offset, is_durable: bool) {
+        let Some(at) = self.syncs.iter().position(|sync| sync.up_to == up_to) else {
             return;
         };
         if !is_durable {
-            return self.commits.truncate(at);
+            return self.syncs.truncate(at);
         }
-        self.commits[at].is_durable = true;
+        self.syncs[at].is_durable = true;
         self.advance_to(if active(Mutant::CommitsCountOutOfOrder) {
             up_to
         } else {
@@ -93,17 +91,17 @@ impl FlushState {
     }
 
     /// Stops waiting for the journal syncs in flight, because their log generation has ended.
-    pub(super) fn forget_commits(&mut self) {
-        self.commits.clear();
+    pub(super) fn forget_journal_syncs(&mut self) {
+        self.syncs.clear();
     }
 
     fn advance_to(&mut self, offset: Offset) {
         self.offset = self.offset.max(offset);
-        while let Some(next) = self.commits.front()
+        while let Some(next) = self.syncs.front()
             && (next.is_durable || next.up_to <= self.offset)
         {
             self.offset = self.offset.max(next.up_to);
-            self.commits.pop_front();
+            self.syncs.pop_front();
         }
         self.publish();
     }

@@ -62,7 +62,7 @@ impl Log {
         }
         let up_to = self.log_end_offset();
         let entries = self.journaling.take_entries(up_to)?;
-        self.flushed.on_commit_begun(up_to);
+        self.flushed.on_journal_sync_begun(up_to);
         Some(Commit {
             generation: self.generation,
             up_to,
@@ -77,7 +77,8 @@ impl Log {
     /// The log directory has failed (guarantee `disk-failure-isolation`).
     pub fn on_committed(&mut self, done: &CommitDone) -> Result<(), LogError> {
         if done.generation == self.generation {
-            self.flushed.on_commit_ended(done.up_to, done.is_durable);
+            self.flushed
+                .on_journal_sync_ended(done.up_to, done.is_durable);
         }
         Ok(self.dir.state().ensure_online()?)
     }

@@ -12,16 +12,16 @@ use super::prepare::PreparedBatch;
 use crate::config::{JournalConfig, LogConfig};
 use crate::error::DiskError;
 use crate::files::is_no_space;
-use crate::journal::{Journal, JournalEntry, Link};
+use crate::journal::{Journal, JournalEntry, JournalMarker};
 use crate::segment::{Segment, SegmentEnd};
 
 #[derive(Debug)]
 pub(super) struct Journaling {
     journal: Arc<Journal>,
     /// The journal marker that covers the active segment.
-    link: Option<Link>,
+    marker: Option<JournalMarker>,
     /// Journal markers that are no longer used, and that the next flush removes.
-    retired: Vec<Arc<Link>>,
+    retired: Vec<Arc<JournalMarker>>,
     /// No batch at or above this offset has a journal entry that could be replayed.
     end_offset: Offset,
     pending: Pending,
@@ -47,7 +47,7 @@ impl Journaling {
     pub(super) fn new(journal: Arc<Journal>) -> Journaling {
         Journaling {
             journal,
-            link: None,
+            marker: None,
             retired: Vec::new(),
             end_offset: Offset::ZERO,
             pending: Pending::default(),
@@ -55,35 +55,35 @@ impl Journaling {
     }
 
     /// Returns the journal marker that covers the active segment.
-    pub(super) fn link(&self) -> Option<&Link> {
-        self.link.as_ref()
+    pub(super) fn marker(&self) -> Option<&JournalMarker> {
+        self.marker.as_ref()
     }
 
     /// Returns the unused journal markers that the next flush removes.
     #[inline]
-    pub(super) fn retired_links(&self) -> &[Arc<Link>] {
+    pub(super) fn retired_markers(&self) -> &[Arc<JournalMarker>] {
         &self.retired
     }
 
     /// Forgets retired journal markers whose removal is durable.
-    pub(super) fn forget_links(&mut self, removed: &[Arc<Link>]) {
-        for link in removed {
-            self.journal.forget(link);
-            self.retired.retain(|retired| !Arc::ptr_eq(retired, link));
+    pub(super) fn forget_markers(&mut self, removed: &[Arc<JournalMarker>]) {
+        for marker in removed {
+            self.journal.forget(marker);
+            self.retired.retain(|retired| !Arc::ptr_eq(retired, marker));
         }
     }
 
     /// Stops journaling under the current marker, which the next flush removes. Appends that wait
     /// for a journal sync then need that flush.
-    pub(super) fn retire_link(&mut self) {
-        self.retired.extend(self.link.take().map(Arc::new));
+    pub(super) fn retire_marker(&mut self) {
+        self.retired.extend(self.marker.take().map(Arc::new));
         self.pending = Pending::default();
     }
 
     /// Continues journaling in `segment`, the new active segment after a roll.
     pub(super) fn on_rolled(&mut self, segment: &Segment) {
-        match &mut self.link {
-            Some(link) => link.extend_to(segment),
+        match &mut self.marker {
+            Some(marker) => marker.extend_to(segment),
             None => self.pending = Pending::default(),
         }
     }
@@ -97,13 +97,17 @@ impl Journaling {
     ) -> Result<(), DiskError> {
         // A failed append retired the marker while the flush ran, so that marker still covers the
         // segments.
-        if self.retired.iter().any(|link| link.begins_below(offset)) {
+        if self
+            .retired
+            .iter()
+            .any(|marker| marker.begins_below(offset))
+        {
             return self.invalidate_all(dir);
         }
         match self
-            .link
+            .marker
             .as_mut()
-            .map(|link| self.journal.advance(link, offset))
+            .map(|marker| self.journal.advance(marker, offset))
         {
             None | Some(Ok(())) => Ok(()),
             // Remove the markers instead of renaming one. Removal also works on a full disk, and if
@@ -127,7 +131,7 @@ impl Journaling {
 
     /// Returns whether an append of `bytes` is likely to be made durable by the journal.
     pub(super) fn would_keep(&self, config: &LogConfig, bytes: usize) -> bool {
-        self.link.is_some() && self.journal.config.accepts(config, bytes)
+        self.marker.is_some() && self.journal.config.accepts(config, bytes)
     }
 
     /// Keeps batches for the next journal sync. They were just written at `end` of the active
@@ -152,10 +156,10 @@ impl Journaling {
         } else if let Some(entry) = entries.last_mut().filter(|_| end.position > 0) {
             entry.batches.extend(batches);
             entry.bytes += added;
-        } else if let Some(link) = &self.link {
+        } else if let Some(marker) = &self.marker {
             entries.reserve_exact(1);
             entries.push(JournalEntry {
-                segment: Arc::clone(link.newest()),
+                segment: Arc::clone(marker.newest()),
                 position: end.position,
                 batches: batches.collect(),
                 bytes: added,
@@ -181,12 +185,12 @@ impl Journaling {
         let pending = std::mem::take(&mut self.pending);
         // Ignore a failure to create the marker: the flush does not need it, and the next flush
         // tries again.
-        if self.link.is_none()
+        if self.marker.is_none()
             && matches!(pending, Pending::Small { .. })
             && self.journal.request()
-            && let Ok(link) = self.journal.link(dir.path(), segment)
+            && let Ok(marker) = self.journal.create_marker(dir.path(), segment)
         {
-            self.link = Some(link);
+            self.marker = Some(marker);
             return true;
         }
         false
@@ -205,19 +209,19 @@ impl Journaling {
     }
 
     fn invalidate_all(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
-        self.remove_links(dir)?;
+        self.remove_markers(dir)?;
         dir.sync()?;
         let removed = self.retired.clone();
-        self.forget_links(&removed);
+        self.forget_markers(&removed);
         self.end_offset = Offset::ZERO;
         Ok(())
     }
 
     /// Syncs the journaled segments and removes their journal markers. The caller must sync the
     /// directory.
-    pub(super) fn remove_links(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
-        self.retire_link();
-        let mut links = self.retired.iter();
-        links.try_for_each(|link| link.remove(dir.state()))
+    pub(super) fn remove_markers(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
+        self.retire_marker();
+        let mut markers = self.retired.iter();
+        markers.try_for_each(|marker| marker.remove(dir.state()))
     }
 }

@@ -39,7 +39,7 @@ use crate::derived::DerivedFiles;
 use crate::dir_state::{Submitted, check_partition_read};
 use crate::error::LogError;
 use crate::files::{Entry, read_small_file};
-use crate::journal::Link;
+use crate::journal::JournalMarker;
 use crate::names;
 use crate::reader::{LogReader, Shared, Snapshot};
 
@@ -90,10 +90,10 @@ impl OpenLog {
         let mut active_file =
             ActiveFile::find(&self.state, &self.dir, &entries, self.id.partition)?;
         self.remove_leftovers(&entries)?;
-        let links = self.journal.replay(&self.dir)?;
-        self.clean &= links.is_empty();
+        let markers = self.journal.replay(&self.dir)?;
+        self.clean &= markers.is_empty();
         let mut listing = self.list()?;
-        for base_offset in links.iter().flat_map(Link::sealed) {
+        for base_offset in markers.iter().flat_map(JournalMarker::sealed) {
             listing.indexed.remove(&base_offset);
         }
         if !self.clean {
@@ -102,7 +102,7 @@ impl OpenLog {
             // Clearing it also syncs the directory, whose entries a killed process may have left
             // unsynced.
             active_file.clear(&self.state, &self.dir)?;
-            links.iter().for_each(Link::on_dir_synced);
+            markers.iter().for_each(JournalMarker::on_dir_synced);
         }
         // Prefer the log start file. The checkpoint is only the fallback, because it has no
         // checksum and is keyed by topic name.
@@ -121,7 +121,9 @@ impl OpenLog {
         }
         let mut recovered = recover_segments(&self, &listing)?;
         self.check_end(&mut recovered, &listing)?;
-        links.iter().try_for_each(|link| link.remove(&self.state))?;
+        markers
+            .iter()
+            .try_for_each(|marker| marker.remove(&self.state))?;
         let recovery = Recovery {
             created: self.created,
             damaged_below_durable: listing.damaged || recovered.damaged,

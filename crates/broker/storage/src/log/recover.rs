@@ -207,7 +207,7 @@ impl SegmentRecovery<'_> {
     ) -> Result<Option<Arc<Segment>>, LogError> {
         let open = self.open;
         let base_offset = candidate.base_offset;
-        let has_plausible_sizes = has_index_files && self.indexes_are_sane(candidate)?;
+        let has_plausible_sizes = has_index_files && self.has_plausible_index_sizes(candidate)?;
         let tail = self.read_tail(candidate, next_base)?;
         let has_valid_indexes = has_plausible_sizes && !self.has_short_time_index(candidate, &tail);
         if tail.end_offset == base_offset {
@@ -414,7 +414,7 @@ impl SegmentRecovery<'_> {
     }
 
     /// Returns whether a sealed segment's index files have plausible sizes.
-    fn indexes_are_sane(&self, candidate: &Candidate) -> Result<bool, LogError> {
+    fn has_plausible_index_sizes(&self, candidate: &Candidate) -> Result<bool, LogError> {
         let open = self.open;
         for (suffix, entry) in [
             (names::OFFSET_INDEX, OFFSET_ENTRY),

@@ -52,7 +52,7 @@ pub(super) enum Detached {
 }
 
 /// The segments that [`Segments::truncate_list`] took out of the list. Their files still exist.
-pub(super) struct Cut {
+pub(super) struct DroppedSegments {
     old_active: ActiveSegment,
     /// The sealed segments after the truncated segment, oldest first.
     later: Vec<Arc<Segment>>,
@@ -311,10 +311,10 @@ impl Segments {
 
     /// Makes `reopened`, the result of [`Segments::reopen`] for index `at`, the active segment, and
     /// drops all later segments from the list. No file changes until [`Segments::truncate_files`].
-    pub(super) fn cut(&mut self, at: usize, reopened: ActiveSegment) -> Cut {
+    pub(super) fn truncate_list(&mut self, at: usize, reopened: ActiveSegment) -> DroppedSegments {
         let later = self.sealed.drain(at..).skip(1).collect();
         let old_active = self.replace_active(reopened);
-        Cut { old_active, later }
+        DroppedSegments { old_active, later }
     }
 
     /// Removes the files of the `dropped` segments, newest first, then truncates the active
@@ -322,14 +322,18 @@ impl Segments {
     pub(super) fn truncate_files(
         &mut self,
         dir: &PartitionDir,
-        cut: &Cut,
+        dropped: &DroppedSegments,
         position: u64,
     ) -> Result<(), DiskError> {
         let base_offset = self.active.base_offset();
         let path = dir.join(names::segment_file(base_offset, names::LOG));
         let file = &self.active.segment.file;
-        let later = cut.later.iter().rev().map(|segment| segment.base_offset);
-        let removed = std::iter::once(cut.old_active.base_offset())
+        let later = dropped
+            .later
+            .iter()
+            .rev()
+            .map(|segment| segment.base_offset);
+        let removed = std::iter::once(dropped.old_active.base_offset())
             .filter(|old| *old != base_offset)
             .chain(later)
             .try_for_each(|base| dir.remove_segment(base))

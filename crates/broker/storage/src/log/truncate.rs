@@ -98,7 +98,7 @@ impl Log {
             return Ok(false);
         }
         self.prepare_truncation(offset.min(truncated.end().offset))?;
-        let cut = self.segments.cut(at, truncated);
+        let dropped = self.segments.truncate_list(at, truncated);
         // Lower the flushed offset before any step that can fail, or later appends would count as
         // flushed.
         self.flushed.limit_offset(self.log_end_offset());
@@ -111,7 +111,8 @@ impl Log {
             // (guarantee `corruption-detected`).
             self.reader().keep_damage(damage);
         }
-        self.segments.truncate_files(&self.dir, &cut, position)?;
+        self.segments
+            .truncate_files(&self.dir, &dropped, position)?;
         self.truncate_derived_state(self.log_end_offset())?;
         Ok(true)
     }
@@ -244,8 +245,8 @@ impl Log {
         self.generation = self.dir.state().new_generation();
         self.derived.enter_generation(self.generation);
         self.shared.aborted.bump_version();
-        self.journaling.retire_link();
-        self.flushed.forget_commits();
+        self.journaling.retire_marker();
+        self.flushed.forget_journal_syncs();
         self.start.set_deletable_below(Offset::ZERO);
         self.producers.drop_pending_snapshots();
     }

@@ -29,19 +29,19 @@ impl LogDir {
     #[must_use]
     pub fn sync_journal<T>(
         &self,
-        commits: Vec<(T, Commit)>,
+        syncs: Vec<(T, Commit)>,
         now: MonotonicMs,
     ) -> Vec<(T, CommitDone)> {
-        let entries = Vec::from_iter(commits.iter().flat_map(|(_, commit)| &commit.entries));
+        let entries = Vec::from_iter(syncs.iter().flat_map(|(_, sync)| &sync.entries));
         // Treat an error as "nothing is durable". A fatal error has taken the directory offline,
         // which each log then reports.
         let durable = self.journal.write_and_sync(&entries, now).unwrap_or(0);
         let mut needed = 0;
-        let end = |(id, commit): (T, Commit)| {
-            needed += commit.entries.len();
-            (id, commit.end(needed <= durable))
+        let end = |(id, sync): (T, Commit)| {
+            needed += sync.entries.len();
+            (id, sync.end(needed <= durable))
         };
-        commits.into_iter().map(end).collect()
+        syncs.into_iter().map(end).collect()
     }
 
     /// Returns whether a sync of the journal, or the start of a flush, has created work for
@@ -82,7 +82,7 @@ impl LogDir {
     fn has_unreplayed_log(&self) -> Result<bool, DiskError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
-        let is_link = |file: &Entry| names::parse_journal_marker(&file.name).is_some();
+        let is_marker = |file: &Entry| names::parse_journal_marker(&file.name).is_some();
         let is_unopened = |entry: &&Entry| {
             let partition = names::parse_partition_dir(&entry.name);
             entry.is_directory
@@ -90,7 +90,7 @@ impl LogDir {
         };
         Ok(entries.iter().filter(is_unopened).any(|entry| {
             let files = state.files.list(&self.path().join(&entry.name));
-            files.map_or(true, |files| files.iter().any(is_link))
+            files.map_or(true, |files| files.iter().any(is_marker))
         }))
     }
 }

@@ -41,7 +41,7 @@ impl LogDir {
     /// This log directory is offline, or the copy's directory cannot be replaced or synced. The next
     /// call starts again.
     pub fn create_copy(&self, copy: &mut LogCopy) -> Result<(), DiskError> {
-        let _changing = self.parking.changing.lock();
+        let _changing = self.set_aside_state.changing.lock();
         copy.create()
     }
 

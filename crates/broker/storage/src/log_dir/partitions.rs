@@ -386,11 +386,11 @@ impl LogDir {
             match disposal {
                 Disposal::Delete => self.delete_partition(topic, id.partition)?,
                 Disposal::Retain(state) => {
-                    self.park_as_soft_deleted(topic, id, state)?;
+                    self.set_aside_as_soft_deleted(topic, id, state)?;
                     self.free_name(topic, id.partition);
                 }
                 Disposal::KeepAsStray => {
-                    self.park_as_stray(topic, id.partition)?;
+                    self.set_aside_as_stray(topic, id.partition)?;
                     self.free_name(topic, id.partition);
                     // Make the rename durable, because `ottla stray import` refers to the new name.
                     self.state.sync_dir(self.path())?;
@@ -461,7 +461,7 @@ impl LogDir {
         if matches!(known, Some(bytes) if meta::decode_partition_metadata(&bytes).is_some()) {
             return Ok(()); // The directory has since been recreated with a topic id.
         }
-        self.park_without_marks(topic, partition, "no topic id")?;
+        self.set_aside_without_marks(topic, partition, "no topic id")?;
         Ok(state.sync_dir(self.path())?)
     }
 
@@ -478,7 +478,7 @@ impl LogDir {
         let deleted = |entry: &&Entry| {
             entry.is_directory
                 && names::is_deleted_dir(&entry.name)
-                && !self.parking.unfinished.lock().contains(&entry.name)
+                && !self.set_aside_state.unfinished.lock().contains(&entry.name)
         };
         let mut purged = 0;
         for entry in entries.iter().filter(deleted) {

@@ -28,7 +28,7 @@ use super::reservations::Reservation;
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Entry;
-use crate::journal::Link;
+use crate::journal::JournalMarker;
 use crate::{meta, names};
 
 mod marks;
@@ -51,7 +51,7 @@ pub enum Parked {
 
 /// The information in the name of a set-aside directory.
 #[derive(Debug)]
-pub(super) struct ParkedDir {
+pub(super) struct SetAsideDir {
     pub(super) name: String,
     reason: Parked,
     /// The topic name. It is truncated if it was parsed from a directory name that was too short
@@ -60,13 +60,13 @@ pub(super) struct ParkedDir {
     partition: PartitionIndex,
 }
 
-impl ParkedDir {
-    pub(super) fn new(topic: &str, partition: PartitionIndex, reason: Parked) -> ParkedDir {
+impl SetAsideDir {
+    pub(super) fn new(topic: &str, partition: PartitionIndex, reason: Parked) -> SetAsideDir {
         let name = match reason {
             Parked::Stray(id) => names::stray_dir(topic, partition, &id.simple().to_string()),
             Parked::SoftDeleted(id) => names::soft_deleted_dir(topic, id),
         };
-        ParkedDir {
+        SetAsideDir {
             name,
             reason,
             topic: topic.to_owned(),
@@ -81,8 +81,8 @@ impl ParkedDir {
         name: &str,
         moving_in: &BTreeSet<PartitionId>,
         directory_id: Uuid,
-    ) -> Option<ParkedDir> {
-        let new = |topic: &str, partition, reason| ParkedDir {
+    ) -> Option<SetAsideDir> {
+        let new = |topic: &str, partition, reason| SetAsideDir {
             name: name.to_owned(),
             reason,
             topic: topic.to_owned(),
@@ -137,7 +137,7 @@ impl SoftDeletedLog {
 
 /// What a log directory keeps in memory about its stray and soft-deleted directories.
 #[derive(Debug, Default)]
-pub(super) struct Parking {
+pub(super) struct SetAsideState {
     /// The known set-aside directories. This lock is never held during disk access, so any thread
     /// can take it.
     index: Mutex<Index>,
@@ -160,17 +160,17 @@ struct Index {
 }
 
 impl Index {
-    fn find_soft_deleted(&self, id: PartitionId) -> Option<ParkedDir> {
+    fn find_soft_deleted(&self, id: PartitionId) -> Option<SetAsideDir> {
         let log = self.soft_deleted.get(&id)?;
-        Some(ParkedDir::new(
+        Some(SetAsideDir::new(
             &log.topic,
             id.partition,
             Parked::SoftDeleted(id),
         ))
     }
 
-    fn remove(&mut self, parked: Parked) {
-        match parked {
+    fn remove(&mut self, set_aside: Parked) {
+        match set_aside {
             Parked::Stray(id) => self.strays.retain(|stray| *stray != id),
             Parked::SoftDeleted(id) => drop(self.soft_deleted.remove(&id)),
         }
@@ -182,8 +182,8 @@ impl Index {
 /// Strays are claimed all together, because an operator may move them and only a listing finds
 /// them. Soft-deleted logs are claimed one by one, because an undelete restores many in parallel.
 struct Claim<'a> {
-    parking: &'a Parking,
-    dirs: Vec<ParkedDir>,
+    set_aside_state: &'a SetAsideState,
+    dirs: Vec<SetAsideDir>,
     /// Whether a soft-deleted log was left out because another thread has claimed it.
     has_skipped_busy: bool,
     _changing: Option<MutexGuard<'a, ()>>,
@@ -191,9 +191,9 @@ struct Claim<'a> {
 
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
-        for parked in &self.dirs {
-            if let Parked::SoftDeleted(id) = parked.reason {
-                self.parking.index.lock().claimed.remove(&id);
+        for set_aside in &self.dirs {
+            if let Parked::SoftDeleted(id) = set_aside.reason {
+                self.set_aside_state.index.lock().claimed.remove(&id);
             }
         }
     }
@@ -209,16 +209,16 @@ impl LogDir {
     pub fn delete_parked(&self, ids: &[Parked]) -> Result<(), DiskError> {
         let state = &self.state;
         state.ensure_online()?;
-        let claim = self.claim_parked(ids)?;
-        for parked in &claim.dirs {
-            self.move_out(parked, |from| {
+        let claim = self.claim_set_aside(ids)?;
+        for set_aside in &claim.dirs {
+            self.move_out(set_aside, |from| {
                 let unique = state.files.new_id().simple().to_string();
-                let to = names::deleted_dir(&parked.topic, parked.partition, &unique);
+                let to = names::deleted_dir(&set_aside.topic, set_aside.partition, &unique);
                 let renamed = state.files.rename(from, &self.path().join(to));
                 state.check_read("rename", from, renamed)
             })?;
-            if parked.stray_id().is_some() {
-                tracing::warn!(directory = %parked.name, "purging stray partition on request");
+            if set_aside.stray_id().is_some() {
+                tracing::warn!(directory = %set_aside.name, "purging stray partition on request");
             }
         }
         Ok(())
@@ -226,29 +226,29 @@ impl LogDir {
 
     /// Claims the directories in `ids` that exist. Only claiming a stray accesses the disk and may
     /// wait.
-    fn claim_parked(&self, ids: &[Parked]) -> Result<Claim<'_>, DiskError> {
+    fn claim_set_aside(&self, ids: &[Parked]) -> Result<Claim<'_>, DiskError> {
         let mut dirs = Vec::new();
         let mut changing = None;
         let mut has_skipped_busy = false;
         if ids.iter().any(|id| matches!(id, Parked::Stray(_))) {
-            changing = Some(self.parking.changing.lock());
+            changing = Some(self.set_aside_state.changing.lock());
             dirs = self.find_strays()?;
             dirs.retain(|stray| ids.contains(&stray.reason));
         }
-        let mut index = self.parking.index.lock();
+        let mut index = self.set_aside_state.index.lock();
         for id in ids {
             if let Parked::SoftDeleted(id) = *id
-                && let Some(parked) = index.find_soft_deleted(id)
+                && let Some(set_aside) = index.find_soft_deleted(id)
             {
                 if index.claimed.insert(id) {
-                    dirs.push(parked);
+                    dirs.push(set_aside);
                 } else {
                     has_skipped_busy = true;
                 }
             }
         }
         Ok(Claim {
-            parking: &self.parking,
+            set_aside_state: &self.set_aside_state,
             dirs,
             has_skipped_busy,
             _changing: changing,
@@ -256,21 +256,22 @@ impl LogDir {
     }
 
     /// Lists the strays from their names alone, and updates the index. The caller holds `changing`.
-    fn find_strays(&self) -> Result<Vec<ParkedDir>, DiskError> {
+    fn find_strays(&self) -> Result<Vec<SetAsideDir>, DiskError> {
         let entries = self.state.files.list(self.path());
-        let mut strays = self.parked_among(&check_partition_read("list", self.path(), entries)?);
-        strays.retain(|parked| parked.stray_id().is_some());
-        self.parking.index.lock().strays = strays.iter().filter_map(ParkedDir::stray_id).collect();
+        let mut strays = self.set_aside_among(&check_partition_read("list", self.path(), entries)?);
+        strays.retain(|set_aside| set_aside.stray_id().is_some());
+        self.set_aside_state.index.lock().strays =
+            strays.iter().filter_map(SetAsideDir::stray_id).collect();
         Ok(strays)
     }
 
     /// Returns the set-aside directories among the entries of the log directory.
-    fn parked_among(&self, entries: &[Entry]) -> Vec<ParkedDir> {
-        let moving_in = self.parking.moving_in.lock().clone();
+    fn set_aside_among(&self, entries: &[Entry]) -> Vec<SetAsideDir> {
+        let moving_in = self.set_aside_state.moving_in.lock().clone();
         let directory_id = self.directory_id();
         let directories = entries.iter().filter(|entry| entry.is_directory);
         directories
-            .filter_map(|entry| ParkedDir::parse(&entry.name, &moving_in, directory_id))
+            .filter_map(|entry| SetAsideDir::parse(&entry.name, &moving_in, directory_id))
             .collect()
     }
 
@@ -278,15 +279,15 @@ impl LogDir {
     /// drops it from the index.
     fn move_out(
         &self,
-        parked: &ParkedDir,
+        set_aside: &SetAsideDir,
         rename: impl FnOnce(&Path) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        let from = self.path().join(&parked.name);
+        let from = self.path().join(&set_aside.name);
         let listed = self.state.files.list(&from);
         if !listed.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             rename(&from)?;
         }
-        self.parking.index.lock().remove(parked.reason);
+        self.set_aside_state.index.lock().remove(set_aside.reason);
         Ok(())
     }
 
@@ -299,10 +300,10 @@ impl LogDir {
         cause: &str,
     ) -> Result<(), DiskError> {
         let id = self.state.files.new_id();
-        let directory = ParkedDir::new(topic, partition, Parked::Stray(id)).name;
+        let directory = SetAsideDir::new(topic, partition, Parked::Stray(id)).name;
         let renamed = self.state.files.rename(from, &self.path().join(&directory));
         self.state.check_write("rename", from, renamed)?;
-        self.parking.index.lock().strays.push(id);
+        self.set_aside_state.index.lock().strays.push(id);
         tracing::warn!(%topic, %partition, %directory, reason = cause, "partition marked stray, see `ottla stray list`");
         Ok(())
     }
@@ -310,14 +311,16 @@ impl LogDir {
     /// Replays a directory's journal entries and syncs its segments, because the journal keeps no
     /// entries for a directory that is set aside.
     fn detach_from_journal(&self, dir: &Path) -> Result<(), DiskError> {
-        let links = self.journal.replay(dir)?;
-        for base_offset in links.iter().flat_map(Link::sealed) {
+        let markers = self.journal.replay(dir)?;
+        for base_offset in markers.iter().flat_map(JournalMarker::sealed) {
             // Without this file, opening the log rebuilds both indexes.
             let index = names::segment_file(base_offset, names::TIME_INDEX);
             self.state.remove_file(&dir.join(index))?;
         }
-        links.iter().try_for_each(|link| link.remove(&self.state))?;
-        if !links.is_empty() {
+        markers
+            .iter()
+            .try_for_each(|marker| marker.remove(&self.state))?;
+        if !markers.is_empty() {
             self.state.sync_dir(dir)?;
         }
         Ok(())
@@ -349,8 +352,13 @@ impl LogDir {
 
     /// Turns a claimed set-aside directory into the partition's directory. Returns false if the
     /// partition already has a directory.
-    fn unpark(&self, parked: &ParkedDir, topic: &str, id: PartitionId) -> Result<bool, LogError> {
-        let directory = &parked.name;
+    fn adopt_as_partition(
+        &self,
+        set_aside: &SetAsideDir,
+        topic: &str,
+        id: PartitionId,
+    ) -> Result<bool, LogError> {
+        let directory = &set_aside.name;
         let from = self.path().join(directory);
         let to = self.partition_path(topic, id.partition);
         match self.topic_id_in(&to)? {
@@ -406,7 +414,7 @@ impl LogDir {
         self.state.sync_dir(self.path())?;
         tracing::info!(%directory, %topic, partition = %id.partition, "adopted the directory as a partition");
         self.state.remove_file(&to.join(MARKS))?;
-        self.parking.index.lock().remove(parked.reason);
+        self.set_aside_state.index.lock().remove(set_aside.reason);
         Ok(true)
     }
 
@@ -428,10 +436,10 @@ mod tests {
         };
         let parse = |name: &str, moving_in: &[PartitionId]| {
             let moving_in = moving_in.iter().copied().collect();
-            ParkedDir::parse(name, &moving_in, Uuid::max()).map(|parked| parked.reason)
+            SetAsideDir::parse(name, &moving_in, Uuid::max()).map(|set_aside| set_aside.reason)
         };
         for reason in [Parked::Stray(Uuid::from_u128(9)), Parked::SoftDeleted(id)] {
-            let name = ParkedDir::new("t", id.partition, reason).name;
+            let name = SetAsideDir::new("t", id.partition, reason).name;
             assert_eq!(parse(&name, &[id]), Some(reason));
         }
         let copy = names::future_dir("t", id);

@@ -15,7 +15,7 @@ use ottla_records::BatchHeader;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, StrayKind};
 
 use super::LogDir;
-use super::set_aside::{MARKS, Marks, Parked, ParkedDir};
+use super::set_aside::{MARKS, Marks, Parked, SetAsideDir};
 use crate::cleaner_marks::{CleanerCheckpoint, CleanerMarks};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, ReadError};
@@ -109,7 +109,10 @@ impl LogDir {
                 tail.id.partition,
                 &files.new_id().simple().to_string(),
             );
-            self.parking.unfinished.lock().insert(temporary.clone());
+            self.set_aside_state
+                .unfinished
+                .lock()
+                .insert(temporary.clone());
             let unfinished = self.path().join(&temporary);
             let copy = || -> Result<(), SetAsideError> {
                 let state = &self.state;
@@ -122,7 +125,7 @@ impl LogDir {
             if copied.is_err() {
                 let _ = files.remove_dir_all(&unfinished);
             }
-            self.parking.unfinished.lock().remove(&temporary);
+            self.set_aside_state.unfinished.lock().remove(&temporary);
             copied?;
         }
         self.state.sync_dir(self.path())?;
@@ -135,7 +138,7 @@ impl LogDir {
         let mut hasher = DefaultHasher::new();
         (self.directory_id(), tail.id, &tail.offsets, tail.last_epoch).hash(&mut hasher);
         let reason = Parked::Stray(kind.id(hasher.finish()));
-        ParkedDir::new(&tail.topic, tail.id.partition, reason).name
+        SetAsideDir::new(&tail.topic, tail.id.partition, reason).name
     }
 
     fn write_tail(&self, tail: &LogTail, dir: &Path) -> Result<(), SetAsideError> {

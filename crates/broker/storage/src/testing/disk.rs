@@ -209,7 +209,7 @@ impl Inner {
     /// Returns the names that survive a power loss: the durable names plus a random subset of the
     /// unsynced changes. If a change is lost, so are the later changes to the same name or below
     /// it.
-    pub(super) fn names_after_power_cut(&self, seeded: &mut Seeded) -> Names {
+    pub(super) fn names_after_power_loss(&self, seeded: &mut Seeded) -> Names {
         // Vary the loss rate: some bugs need one lost change among many that are kept, and other
         // bugs need the reverse.
         let lost_of_eight = [1, 4, 4, 7][seeded.below(4)];
@@ -292,7 +292,7 @@ mod tests {
         disk.change(NameChange::Create("/b".into(), Node::Directory));
         disk.change(NameChange::Rename("/b".into(), "/c".into()));
         let outcome = |seed| {
-            let names = disk.names_after_power_cut(&mut Seeded(seed));
+            let names = disk.names_after_power_loss(&mut Seeded(seed));
             String::from_iter(names.keys().map(|name| name.to_string_lossy()))
         };
         let outcomes = BTreeSet::from_iter((0..200).map(outcome));

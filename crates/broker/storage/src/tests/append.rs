@@ -234,7 +234,7 @@ fn append_below_the_log_start_rolls_back_on_a_full_disk() {
         follower.flush();
         let end = follower.log.log_end_offset();
         follower.checkpoint();
-        let follower = follower.power_cut(space);
+        let follower = follower.power_loss(space);
         assert_eq!(follower.contents(), expected, "{space}");
         assert_eq!(follower.log.log_end_offset(), end);
         assert!(!follower.recovery.damaged_below_durable, "{space}");

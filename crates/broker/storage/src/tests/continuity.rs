@@ -106,16 +106,16 @@ fn a_removed_or_emptied_segment_is_damage_and_the_rest_stays_readable() {
 #[test]
 fn a_segment_truncated_at_a_batch_boundary_is_reported_as_damage() {
     let stopped = Stopped::new(true);
-    let cut = |bytes: &mut Vec<u8>| bytes.truncate(stopped.batches[0].len());
-    stopped.files.corrupt(&stopped.segment(0), cut);
+    let truncate = |bytes: &mut Vec<u8>| bytes.truncate(stopped.batches[0].len());
+    stopped.files.corrupt(&stopped.segment(0), truncate);
     assert_missing(&stopped, 2, stopped.bases[1]);
 }
 
 #[test]
 fn a_segment_truncated_inside_a_batch_is_reported_as_damage_before_it_is_read() {
     let stopped = Stopped::new(true);
-    let cut = |bytes: &mut Vec<u8>| bytes.truncate(stopped.batches[0].len() + 30);
-    stopped.files.corrupt(&stopped.segment(0), cut);
+    let truncate = |bytes: &mut Vec<u8>| bytes.truncate(stopped.batches[0].len() + 30);
+    stopped.files.corrupt(&stopped.segment(0), truncate);
     assert_eq!(stopped.open().log.damage().unwrap().offset, offset(2));
 }
 
@@ -266,7 +266,7 @@ fn a_persisted_log_start_survives_a_power_loss_even_if_renames_fail() {
         rig.log.set_log_start_offset(offset(31)).unwrap();
         rig.files.set_faults(Faults::default());
         rig.dir.write_log_starts().unwrap();
-        let rig = rig.power_cut(seed);
+        let rig = rig.power_loss(seed);
         assert_eq!(rig.log.log_start_offset(), offset(31));
         assert_eq!(rig.log.damage(), None);
     }

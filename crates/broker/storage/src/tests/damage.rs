@@ -104,7 +104,7 @@ fn losing_unsynced_records_is_not_damage_for_a_topic_without_fsync() {
         let all = fill(&mut rig, 40);
         // The high watermark was checkpointed without a flush.
         rig.dir.write_checkpoints(&[rig.marks(offset(80))]).unwrap();
-        let rig = rig.power_cut(seed);
+        let rig = rig.power_loss(seed);
         let found = rig.contents();
         assert_eq!(found, all[..found.len()], "seed {seed}");
         assert!(!rig.recovery.damaged_below_durable, "seed {seed}");
@@ -118,7 +118,7 @@ fn losing_unsynced_records_is_not_damage_for_a_topic_without_fsync() {
 
 /// Simulates a power loss and reopens the log with the default flush mode, as a broker does before
 /// it has topic configurations.
-fn power_cut_before_metadata(rig: TestLog, seed: u64) -> TestLog {
+fn power_loss_before_metadata(rig: TestLog, seed: u64) -> TestLog {
     TestLog::open(rig.files.after_power_cut(seed), config())
 }
 
@@ -137,10 +137,10 @@ fn recovery_knows_the_flush_mode_before_topic_configs_are_loaded() {
             rig.log.set_config(page.clone());
             fill(&mut rig, 40);
             rig.dir.write_checkpoints(&[rig.marks(offset(80))]).unwrap();
-            let rig = power_cut_before_metadata(rig, seed);
+            let rig = power_loss_before_metadata(rig, seed);
             assert!(!rig.recovery.damaged_below_durable, "seed {seed}");
             // A second restart without topic configurations must not report damage either.
-            let rig = power_cut_before_metadata(rig, seed);
+            let rig = power_loss_before_metadata(rig, seed);
             assert!(!rig.recovery.damaged_below_durable, "seed {seed}");
         }
     }
@@ -164,7 +164,7 @@ fn high_watermark_is_durable_after_fsync_is_turned_on_again() {
     let path = segment_path(&rig.partition_dir(), 0, "log");
     rig.files
         .corrupt(&path, |bytes| bytes.truncate(bytes.len() - all[39].len()));
-    let rig = power_cut_before_metadata(rig, 1);
+    let rig = power_loss_before_metadata(rig, 1);
     assert!(rig.recovery.damaged_below_durable);
 }
 

@@ -330,7 +330,7 @@ fn deleted_partitions_checkpoints_are_ignored_after_two_restarts() {
     rig.append("new", 1);
     rig.flush();
     let kept = rig.contents();
-    let rig = rig.power_cut(2);
+    let rig = rig.power_loss(2);
     assert!(!rig.recovery.damaged_below_durable && !rig.recovery.checkpoint_ahead);
     assert_eq!(rig.contents(), kept);
 }

@@ -42,7 +42,7 @@ fn append_on_a_full_disk_is_atomic_and_retriable() {
         all.extend(appended.into_iter().map(|a| a.bytes));
         assert_eq!(rig.contents(), all);
         rig.flush();
-        let rig = rig.power_cut(space);
+        let rig = rig.power_loss(space);
         assert_eq!(rig.contents(), all, "space {space}");
     }
 }
@@ -117,7 +117,7 @@ fn running_out_of_file_descriptors_is_retriable() {
     rig.files.set_faults(Faults::default());
     rig.flush();
     assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
-    assert_eq!(rig.power_cut(7).contents(), all);
+    assert_eq!(rig.power_loss(7).contents(), all);
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn restart_persists_the_data_of_a_failed_sync() {
         // The restarted process finds all records in the page cache.
         let rig = rig.kill();
         assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
-        assert_eq!(rig.power_cut(seed).contents(), all, "seed {seed}");
+        assert_eq!(rig.power_loss(seed).contents(), all, "seed {seed}");
     }
 }
 

@@ -59,7 +59,7 @@ fn flush_of_a_deleted_log_is_ignored_by_the_recreated_log() {
     let expected = rig.contents();
     let epochs = rig.log.epochs().clone();
     assert_eq!(expected.len(), 1);
-    let rig = rig.power_cut(3);
+    let rig = rig.power_loss(3);
     assert_eq!((rig.contents(), rig.log.epochs()), (expected, &epochs));
 }
 
@@ -91,7 +91,7 @@ fn flush_makes_rolled_segments_and_their_directory_entries_durable() {
         rig.flush();
         assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
         // Flushed records must survive even without a checkpoint.
-        let rig = rig.power_cut(seed);
+        let rig = rig.power_loss(seed);
         assert_eq!(rig.contents(), expected, "seed {seed}");
         assert!(!rig.recovery.damaged_below_durable);
     }
@@ -114,7 +114,7 @@ fn concurrent_flushes_do_not_depend_on_each_other() {
         rig.log.on_flushed(second.run()).unwrap();
         drop(first);
         assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
-        let rig = rig.power_cut(seed);
+        let rig = rig.power_loss(seed);
         assert_eq!(rig.contents(), expected, "seed {seed}");
     }
 }
@@ -162,7 +162,7 @@ fn indexes_of_a_segment_that_is_sealed_during_a_flush_survive_a_power_loss() {
                 .copied()
         };
         let before = last(&rig);
-        let rig = rig.power_cut(seed);
+        let rig = rig.power_loss(seed);
         if rig.log.segment_count() > 1 {
             assert_eq!(last(&rig), before, "seed {seed}, flushed {flushed}");
         }

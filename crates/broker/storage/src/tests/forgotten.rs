@@ -117,7 +117,7 @@ fn an_emptied_follower_asks_for_the_leaders_producer_state_until_it_has_stored_i
         .log
         .adopt_producers(&leader.log.producers_below_start())
         .unwrap();
-    let follower = follower.power_cut(1);
+    let follower = follower.power_loss(1);
     assert!(matches!(verdict(&follower, 1, 0, 0), Duplicate { .. }));
     assert_eq!(verdict(&follower, 2, 0, 7), New);
     assert!(!follower.log.may_have_lost_producer(2));

@@ -92,7 +92,7 @@ fn one_journal_sync_covers_many_logs() {
     let syncs = rig.files.syncs();
     assert_eq!(rig.dir.sync_journal(jobs, MonotonicMs(0)).len(), 20);
     assert_eq!(rig.files.syncs(), syncs + 1);
-    let rig = rig.power_cut(1);
+    let rig = rig.power_loss(1);
     assert!((0..20).all(|n| open(&rig.dir, n).log_end_offset() == offset(2)));
 }
 
@@ -103,7 +103,7 @@ fn rolled_twice() -> TestLog {
         let syncs = rig.files.syncs();
         rig.append("rolls", 8);
         rig.append("rolls", 8);
-        rig.commit().unwrap();
+        rig.sync_journal().unwrap();
         assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
         assert_eq!(rig.files.syncs(), syncs + 1);
     }
@@ -198,8 +198,8 @@ fn a_flush_releases_its_sealed_segments_from_the_journal_even_if_an_append_fails
     let job = rig.log.begin_flush().unwrap();
     fail_an_append(&mut rig);
     rig.log.on_flushed(job.run()).unwrap();
-    let links = paths_with(&rig.files, &names::segment_file(offset(0), "journal"));
-    assert_eq!(links, [] as [PathBuf; 0], "compaction may now replace it");
+    let markers = paths_with(&rig.files, &names::segment_file(offset(0), "journal"));
+    assert_eq!(markers, [] as [PathBuf; 0], "compaction may now replace it");
     assert_durable(&rig);
 }
 
@@ -316,7 +316,7 @@ fn a_missing_journal_is_reported_as_damage() {
     for lost in [0..1, 0..count, 1..count, count - 2..count] {
         // A missing journal is damage even after a mere process kill, because the partition
         // directory may have been moved here since a power loss.
-        for crash in [TestLog::kill, |rig: TestLog| rig.power_cut(0)] {
+        for crash in [TestLog::kill, |rig: TestLog| rig.power_loss(0)] {
             let rig = journaled(LogConfig::default());
             for path in &paths_with(&rig.files, "ottla-journal")[lost.clone()] {
                 rig.files.lose(path);
@@ -334,7 +334,7 @@ fn a_shortened_journal_file_is_reported_as_damage() {
         let rig = journaled(LogConfig::default());
         let path = &paths_with(&rig.files, "ottla-journal")[number];
         rig.files.corrupt(path, |bytes| bytes.truncate(length));
-        assert!(rig.power_cut(0).recovery.damaged_below_durable, "{path:?}");
+        assert!(rig.power_loss(0).recovery.damaged_below_durable, "{path:?}");
     }
 }
 
@@ -382,7 +382,7 @@ fn a_failed_background_sync_is_repaired_by_replay() {
             .is_err()
     );
     assert!(rig.dir.failed());
-    assert_eq!(rig.kill().power_cut(0).contents(), contents);
+    assert_eq!(rig.kill().power_loss(0).contents(), contents);
 }
 
 #[test]

@@ -23,11 +23,11 @@ enum Step {
         age_ms: u64,
     },
     /// Small appends, each with a journal sync that stays in flight.
-    BeginCommits {
+    BeginJournalSyncs {
         batches: usize,
     },
     /// Completes some of the journal syncs in flight, starting at any of them.
-    FinishCommits {
+    FinishJournalSyncs {
         from: usize,
         count: usize,
     },
@@ -55,7 +55,7 @@ enum Step {
     },
     Restart,
     Kill,
-    PowerCut {
+    PowerLoss {
         seed: u64,
         calls: Option<u64>,
     },
@@ -66,8 +66,8 @@ fn step() -> impl Strategy<Value = Step> {
         12 => (1usize..6, 1usize..5, any::<bool>())
             .prop_map(|(batches, records, producer)| Step::Append { batches, records, producer }),
         5 => (0usize..6, 0u64..600).prop_map(|(batches, age_ms)| Step::Journal { batches, age_ms }),
-        8 => (1usize..8).prop_map(|batches| Step::BeginCommits { batches }),
-        8 => (0usize..2, 1usize..12).prop_map(|(from, count)| Step::FinishCommits { from, count }),
+        8 => (1usize..8).prop_map(|batches| Step::BeginJournalSyncs { batches }),
+        8 => (0usize..2, 1usize..12).prop_map(|(from, count)| Step::FinishJournalSyncs { from, count }),
         4 => Just(Step::Flush),
         2 => Just(Step::BeginFlush),
         2 => Just(Step::FinishFlush),
@@ -82,7 +82,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Restart),
         2 => Just(Step::Kill),
         3 => (any::<u64>(), proptest::option::of(0u64..12))
-            .prop_map(|(seed, calls)| Step::PowerCut { seed, calls }),
+            .prop_map(|(seed, calls)| Step::PowerLoss { seed, calls }),
     ]
 }
 
@@ -197,7 +197,7 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
         tag: 0,
     };
     let mut flush = None;
-    let mut commits = Vec::new();
+    let mut syncs = Vec::new();
     for step in steps {
         rig.log.set_counts_when(counts_when);
         if std::env::var_os("OTTLA_TEST_TRACE").is_some() {
@@ -234,26 +234,26 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
                     rig.maintain_journal(0);
                 }
             }
-            Step::BeginCommits { batches } => {
+            Step::BeginJournalSyncs { batches } => {
                 for _ in 0..batches {
                     let new = model.new_batch(4, true);
                     let appended = rig.log.append_as_leader(new, epoch(model.epoch), NOW);
                     model.batches.push(appended.unwrap().bytes);
-                    commits.extend(rig.log.begin_commit());
+                    syncs.extend(rig.log.begin_commit());
                 }
             }
-            Step::FinishCommits { from, count } => {
-                let all = commits.len();
-                for commit in commits.drain(from.min(all)..count.min(all)) {
-                    rig.complete(commit).unwrap();
+            Step::FinishJournalSyncs { from, count } => {
+                let all = syncs.len();
+                for sync in syncs.drain(from.min(all)..count.min(all)) {
+                    rig.complete(sync).unwrap();
                     rig.maintain_journal(0);
                 }
             }
             Step::Flush => {
-                commits
+                syncs
                     .drain(..)
                     .rev()
-                    .for_each(|commit| rig.complete(commit).unwrap());
+                    .for_each(|sync| rig.complete(sync).unwrap());
                 rig.flush();
                 assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
             }
@@ -331,22 +331,22 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
             }
             Step::Restart => {
                 flush = None;
-                commits = Vec::new();
+                syncs = Vec::new();
                 rig = rig.restart();
                 assert_eq!(rig.recovery.scanned_bytes, 0, "crash-recovery");
                 model.crashed(&mut rig, false);
             }
             Step::Kill => {
                 flush = None;
-                commits = Vec::new();
+                syncs = Vec::new();
                 let written = rig.log.written_offset();
                 rig = rig.kill();
                 assert!(rig.log.log_end_offset() >= written, "acked-records-survive");
                 model.crashed(&mut rig, counts_when == CountsWhen::Flushed);
             }
-            Step::PowerCut { seed, calls } => {
+            Step::PowerLoss { seed, calls } => {
                 flush = None;
-                commits = Vec::new();
+                syncs = Vec::new();
                 if let Some(calls) = calls {
                     // Lose power at an arbitrary point during an append and its flush.
                     let faults = Faults {
@@ -358,13 +358,13 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
                     let stamped = predict(&model, &new);
                     let _ = rig.log.append_many_as_leader(new, epoch(model.epoch), NOW);
                     model.batches.extend(stamped);
-                    let _ = rig.commit();
+                    let _ = rig.sync_journal();
                     if let Some(job) = rig.log.begin_flush() {
                         let _ = rig.log.on_flushed(job.run());
                     }
                 }
                 model.durable = rig.log.flushed_offset();
-                rig = rig.power_cut(seed);
+                rig = rig.power_loss(seed);
                 model.crashed(&mut rig, true);
                 // The lost records were never acknowledged. Continue in a new leader epoch.
                 model.epoch += 1;

@@ -24,7 +24,7 @@ fn journaled_log() -> TestLog {
 }
 
 fn try_flush(rig: &mut TestLog) -> Result<(), LogError> {
-    rig.commit()?;
+    rig.sync_journal()?;
     let job = rig.log.begin_flush();
     job.map_or(Ok(()), |job| rig.log.on_flushed(job.run()))
 }
@@ -62,7 +62,7 @@ fn roll_twice(rig: &mut TestLog) -> Option<()> {
         rig.log
             .append_as_leader(batch("value", 25), epoch(0), NOW)
             .ok()?;
-        rig.commit().ok()?;
+        rig.sync_journal().ok()?;
     }
     Some(())
 }

@@ -153,7 +153,7 @@ fn startup_replays_only_batches_after_the_snapshot() {
         rig = if round % 2 == 0 {
             rig.kill()
         } else {
-            rig.power_cut(u64::from(round.unsigned_abs()))
+            rig.power_loss(u64::from(round.unsigned_abs()))
         };
         assert_eq!(rig.log.producers(), producers, "idempotent-writes");
         if round % 2 == 0 {
@@ -353,7 +353,7 @@ fn log_ending_below_its_start_offset_is_reset() {
         // Nothing is flushed, so a power loss can leave the log ending below its start offset.
         rig.log.set_log_start_offset(offset(9)).unwrap();
         rig.dir.write_log_starts().unwrap();
-        let rig = rig.power_cut(seed);
+        let rig = rig.power_loss(seed);
         assert_eq!(rig.log.log_start_offset(), offset(9));
         let end = rig.log.log_end_offset();
         assert!(end >= offset(9) && rig.recovery.checkpoint_ahead == (end == offset(9)));

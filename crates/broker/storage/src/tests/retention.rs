@@ -195,7 +195,7 @@ fn interrupted_deletion_leaves_no_gap() {
             rig.files.set_faults(faults);
             let end = rig.log.log_end_offset();
             let _ = rig.log.apply_retention(WallClockMs(NOW.0 + 60_000), end);
-            let rig = rig.power_cut(seed);
+            let rig = rig.power_loss(seed);
             let found = rig.contents();
             assert!(!found.is_empty());
             assert_eq!(
@@ -209,7 +209,7 @@ fn interrupted_deletion_leaves_no_gap() {
 
 #[test]
 fn persisted_log_start_survives_a_crash_and_stale_checkpoints() {
-    for power_cut in [false, true] {
+    for power_loss in [false, true] {
         let (mut rig, all) = timed(config(), 60);
         rig.flush();
         let late = rig.marks(offset(60));
@@ -217,8 +217,8 @@ fn persisted_log_start_survives_a_crash_and_stale_checkpoints() {
         rig.dir.write_log_starts().unwrap();
         // Write a stale checkpoint, collected before the log start offset advanced.
         rig.dir.write_checkpoints(&[late]).unwrap();
-        let rig = if power_cut {
-            rig.power_cut(7)
+        let rig = if power_loss {
+            rig.power_loss(7)
         } else {
             rig.kill()
         };
@@ -480,7 +480,7 @@ fn a_retry_is_recognized_after_its_segment_is_deleted_and_the_power_fails() {
         }
         rig.checkpoint();
 
-        let verdict = rig.power_cut(seed).log.check_sequence(&header);
+        let verdict = rig.power_loss(seed).log.check_sequence(&header);
         let is_duplicate = matches!(verdict, crate::SequenceVerdict::Duplicate { .. });
         assert!(is_duplicate, "seed {seed}: {verdict:?}");
     }

@@ -87,7 +87,7 @@ fn the_next_start_finishes_a_salvage_that_a_power_loss_interrupted() {
         // Use a different stray kind, because a restarted broker no longer knows the kind that it
         // had chosen.
         let is_finished = set_aside_as(&rig, StrayKind::Truncated, 0).is_ok();
-        let rig = rig.power_cut(calls);
+        let rig = rig.power_loss(calls);
         set_aside(&rig, 0).unwrap();
         batches.remove(2);
         assert_eq!(import_all(&rig), batches, "after {calls} calls");

@@ -107,7 +107,7 @@ fn a_removal_does_not_apply_to_a_log_that_was_assigned_after_it() {
     let after = |rig: &TestLog, n| rig.dir.disposal_after(TOPIC, partition, epoch(n)).unwrap();
     assert_eq!(after(&rig, 3), Disposal::Delete);
     rig.dir.record_readded(TOPIC, partition, epoch(3)).unwrap();
-    let rig = rig.power_cut(1);
+    let rig = rig.power_loss(1);
     assert_eq!(after(&rig, 2), Disposal::KeepAsStray);
     assert_eq!(after(&rig, 3), Disposal::KeepAsStray);
     assert_eq!(after(&rig, 4), Disposal::Delete);
@@ -308,7 +308,7 @@ fn truncated_records_become_exactly_one_complete_stray_after_a_power_loss_at_any
             ..Faults::default()
         });
         let is_finished = set_aside(&rig).is_ok();
-        let rig = rig.power_cut(calls);
+        let rig = rig.power_loss(calls);
         assert!(!is_finished || rig.dir.recount_strays().unwrap() == 1);
         set_aside(&rig).unwrap();
         assert_eq!(rig.dir.stray_count_of(StrayKind::PossibleLoss), 1);

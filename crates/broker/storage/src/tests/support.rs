@@ -139,7 +139,7 @@ impl TestLog {
     }
 
     pub(super) fn flush(&mut self) {
-        self.commit().unwrap();
+        self.sync_journal().unwrap();
         if let Some(job) = self.log.begin_flush() {
             self.log.on_flushed(job.run()).unwrap();
         }
@@ -164,14 +164,14 @@ impl TestLog {
     }
 
     /// Makes the latest appends durable if the journal takes them, and syncs nothing else.
-    pub(super) fn commit(&mut self) -> Result<(), crate::LogError> {
+    pub(super) fn sync_journal(&mut self) -> Result<(), crate::LogError> {
         self.log
             .begin_commit()
-            .map_or(Ok(()), |commit| self.complete(commit))
+            .map_or(Ok(()), |sync| self.complete(sync))
     }
 
-    pub(super) fn complete(&mut self, commit: crate::Commit) -> Result<(), crate::LogError> {
-        let synced = self.dir.sync_journal(vec![((), commit)], MonotonicMs(0));
+    pub(super) fn complete(&mut self, sync: crate::Commit) -> Result<(), crate::LogError> {
+        let synced = self.dir.sync_journal(vec![((), sync)], MonotonicMs(0));
         self.log.on_committed(&synced[0].1)
     }
 
@@ -230,7 +230,7 @@ impl TestLog {
     }
 
     /// Simulates a power loss and reopens the log.
-    pub(super) fn power_cut(self, seed: u64) -> TestLog {
+    pub(super) fn power_loss(self, seed: u64) -> TestLog {
         let config = self.log.config().clone();
         TestLog::open(self.files.after_power_cut(seed), config)
     }

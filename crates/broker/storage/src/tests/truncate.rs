@@ -92,7 +92,7 @@ fn data_appended_after_a_truncation_is_not_assumed_durable() {
             );
         }
         // The new batches are unflushed, so a power loss must leave a valid prefix of them.
-        let rig = rig.power_cut(seed);
+        let rig = rig.power_loss(seed);
         let found = rig.contents();
         assert!(found.len() >= 10, "seed {seed}");
         assert_eq!(found, all[..found.len()], "seed {seed}");
@@ -275,7 +275,7 @@ fn interrupted_truncation_leaves_a_prefix() {
             };
             rig.files.set_faults(faults);
             let done = rig.log.truncate_to(offset(31)).is_ok();
-            let rig = rig.power_cut(seed);
+            let rig = rig.power_loss(seed);
             let found = rig.contents();
             assert!(
                 found.len() >= 15,
@@ -359,7 +359,7 @@ fn truncation_below_the_only_snapshot_keeps_the_producers_of_deleted_segments() 
         });
         let _ = rig.log.truncate_to(offset(3));
         if let Some(seed) = calls {
-            rig = rig.power_cut(seed);
+            rig = rig.power_loss(seed);
             rig.log.truncate_to(offset(3)).unwrap();
         }
         let verdict = |sequence, count| {

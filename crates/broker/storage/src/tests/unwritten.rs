@@ -63,7 +63,7 @@ fn the_first_flush_makes_the_files_of_an_unwritten_log_durable() {
         );
         let batch = rig.append("first", 1).bytes;
         rig.flush();
-        assert_eq!(rig.power_cut(seed).contents(), [batch]);
+        assert_eq!(rig.power_loss(seed).contents(), [batch]);
     }
 }
 

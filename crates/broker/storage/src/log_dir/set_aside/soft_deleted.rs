@@ -9,7 +9,7 @@ use std::path::Path;
 
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
-use super::{Parked, ParkedDir, SoftDeletedLog};
+use super::{Parked, SetAsideDir, SoftDeletedLog};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Access;
@@ -26,12 +26,18 @@ impl LogDir {
     pub fn load_soft_deleted(&self) -> Result<(), DiskError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
-        for parked in self.parked_among(&entries) {
-            if let Parked::SoftDeleted(id) = parked.reason {
-                let marks = self.read_marks(&self.path().join(&parked.name))?;
-                let log =
-                    SoftDeletedLog::new(&parked.topic, marks.and_then(|marks| marks.soft_deleted));
-                self.parking.index.lock().soft_deleted.insert(id, log);
+        for set_aside in self.set_aside_among(&entries) {
+            if let Parked::SoftDeleted(id) = set_aside.reason {
+                let marks = self.read_marks(&self.path().join(&set_aside.name))?;
+                let log = SoftDeletedLog::new(
+                    &set_aside.topic,
+                    marks.and_then(|marks| marks.soft_deleted),
+                );
+                self.set_aside_state
+                    .index
+                    .lock()
+                    .soft_deleted
+                    .insert(id, log);
             }
         }
         Ok(())
@@ -42,15 +48,15 @@ impl LogDir {
         &self,
         read: impl FnOnce(&BTreeMap<PartitionId, SoftDeletedLog>) -> T,
     ) -> T {
-        read(&self.parking.index.lock().soft_deleted)
+        read(&self.set_aside_state.index.lock().soft_deleted)
     }
 
     /// Returns whether the partition has a soft-deleted log whose files are as they were at the
     /// deletion.
     pub fn is_soft_deleted_intact(&self, id: PartitionId) -> bool {
-        let parked = self.parking.index.lock().find_soft_deleted(id);
-        parked.is_some_and(|parked| {
-            let dir = self.path().join(parked.name);
+        let set_aside = self.set_aside_state.index.lock().find_soft_deleted(id);
+        set_aside.is_some_and(|set_aside| {
+            let dir = self.path().join(set_aside.name);
             let owner = self.topic_id_in(&dir);
             owner.is_ok_and(|owner| owner == Some(id.topic_id))
                 && self.has_saved_size(&dir).unwrap_or(false)
@@ -79,19 +85,19 @@ impl LogDir {
         id: PartitionId,
         current: LeaderEpoch,
     ) -> Result<(), LogError> {
-        let claim = self.claim_parked(&[Parked::SoftDeleted(id)])?;
+        let claim = self.claim_set_aside(&[Parked::SoftDeleted(id)])?;
         if claim.has_skipped_busy {
             return Err(DiskError::Busy.into());
         }
-        let Some(parked) = claim.dirs.first() else {
+        let Some(set_aside) = claim.dirs.first() else {
             return Ok(());
         };
         self.with_free_name(topic, id, || {
-            let is_intact = self.has_saved_size(&self.path().join(&parked.name))?;
-            if is_intact && self.unpark(parked, topic, id)? {
+            let is_intact = self.has_saved_size(&self.path().join(&set_aside.name))?;
+            if is_intact && self.adopt_as_partition(set_aside, topic, id)? {
                 return Ok(self.record_return(topic, id.partition, current, UNDELETED)?);
             }
-            Ok(self.end_retention(parked)?)
+            Ok(self.make_stray(set_aside)?)
         })
     }
 
@@ -102,26 +108,26 @@ impl LogDir {
     /// The log directory cannot be changed. The call can be repeated.
     pub fn keep_soft_deleted_as_stray(&self, id: PartitionId) -> Result<(), DiskError> {
         self.state.ensure_online()?;
-        let claim = self.claim_parked(&[Parked::SoftDeleted(id)])?;
+        let claim = self.claim_set_aside(&[Parked::SoftDeleted(id)])?;
         claim
             .dirs
             .iter()
-            .try_for_each(|parked| self.end_retention(parked))
+            .try_for_each(|set_aside| self.make_stray(set_aside))
     }
 
     /// Turns a claimed soft-deleted log into a stray.
-    fn end_retention(&self, parked: &ParkedDir) -> Result<(), DiskError> {
+    fn make_stray(&self, set_aside: &SetAsideDir) -> Result<(), DiskError> {
         self.state.ensure_online()?;
-        self.move_out(parked, |from| {
-            let _changing = self.parking.changing.lock();
+        self.move_out(set_aside, |from| {
+            let _changing = self.set_aside_state.changing.lock();
             let cause = "the log of a deleted topic is neither purged nor usable";
-            self.move_to_stray(from, &parked.topic, parked.partition, cause)
+            self.move_to_stray(from, &set_aside.topic, set_aside.partition, cause)
         })
     }
 
     /// Renames a partition's directory to a soft-deleted directory. If a power loss undoes the
     /// rename, startup finds the partition and soft-deletes it again.
-    pub(in crate::log_dir) fn park_as_soft_deleted(
+    pub(in crate::log_dir) fn set_aside_as_soft_deleted(
         &self,
         topic: &str,
         id: PartitionId,
@@ -158,9 +164,13 @@ impl LogDir {
         self.save_marks(marks, id.partition)?;
         let to = self
             .path()
-            .join(ParkedDir::new(topic, id.partition, Parked::SoftDeleted(id)).name);
+            .join(SetAsideDir::new(topic, id.partition, Parked::SoftDeleted(id)).name);
         state.check_read("rename", &from, state.files.rename(&from, &to))?;
-        self.parking.index.lock().soft_deleted.insert(id, log);
+        self.set_aside_state
+            .index
+            .lock()
+            .soft_deleted
+            .insert(id, log);
         Ok(())
     }
 

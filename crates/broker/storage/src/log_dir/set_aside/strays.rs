@@ -9,7 +9,7 @@ use ottla_types::{
 };
 use uuid::Uuid;
 
-use super::{Parked, ParkedDir};
+use super::{Parked, SetAsideDir};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Access;
@@ -43,16 +43,16 @@ pub struct Stray {
 impl Stray {
     /// Fills in the fields that a set-aside directory's name provides. `None` if the directory is
     /// not a stray.
-    fn named(parked: ParkedDir) -> Option<Stray> {
-        let Parked::Stray(id) = parked.reason else {
+    fn named(set_aside: SetAsideDir) -> Option<Stray> {
+        let Parked::Stray(id) = set_aside.reason else {
             return None;
         };
         Some(Stray {
             id,
-            topic_id: names::parse_future_dir(&parked.name).map(|(_, copy)| copy.topic_id),
-            directory: parked.name,
-            topic: parked.topic,
-            partition: parked.partition,
+            topic_id: names::parse_future_dir(&set_aside.name).map(|(_, copy)| copy.topic_id),
+            directory: set_aside.name,
+            topic: set_aside.topic,
+            partition: set_aside.partition,
             ..Stray::default()
         })
     }
@@ -61,17 +61,17 @@ impl Stray {
 impl LogDir {
     /// Returns the cached number of stray partitions, without disk access.
     pub fn stray_count(&self) -> usize {
-        self.parking.index.lock().strays.len()
+        self.set_aside_state.index.lock().strays.len()
     }
 
     /// Returns whether the stray existed at the last change or count. It does not access the disk.
     pub fn had_stray(&self, id: Uuid) -> bool {
-        self.parking.index.lock().strays.contains(&id)
+        self.set_aside_state.index.lock().strays.contains(&id)
     }
 
     /// Like [`LogDir::stray_count`], for the strays of one kind.
     pub fn stray_count_of(&self, kind: StrayKind) -> usize {
-        self.parking
+        self.set_aside_state
             .index
             .lock()
             .strays
@@ -83,7 +83,7 @@ impl LogDir {
     /// Sets the partitions that are being moved to this directory, whose copies must not count as
     /// strays. Returns whether the set has changed. Does not access the disk.
     pub fn set_moving_in(&self, ids: BTreeSet<PartitionId>) -> bool {
-        let mut moving_in = self.parking.moving_in.lock();
+        let mut moving_in = self.set_aside_state.moving_in.lock();
         std::mem::replace(&mut *moving_in, ids) != *moving_in
     }
 
@@ -92,7 +92,7 @@ impl LogDir {
     /// # Errors
     /// The log directory cannot be listed. The previous count then stays.
     pub fn recount_strays(&self) -> Result<usize, DiskError> {
-        let _changing = self.parking.changing.lock();
+        let _changing = self.set_aside_state.changing.lock();
         Ok(self.find_strays()?.len())
     }
 
@@ -103,7 +103,7 @@ impl LogDir {
     /// set.
     pub fn list_strays(&self) -> Result<Vec<Stray>, DiskError> {
         let found = {
-            let _changing = self.parking.changing.lock();
+            let _changing = self.set_aside_state.changing.lock();
             self.find_strays()?
         };
         let mut strays = Vec::from_iter(found.into_iter().filter_map(Stray::named));
@@ -151,9 +151,9 @@ impl LogDir {
         id: PartitionId,
     ) -> Result<(), LogError> {
         self.with_free_name(topic, id, || {
-            let claim = self.claim_parked(&[Parked::Stray(stray_id)])?;
+            let claim = self.claim_set_aside(&[Parked::Stray(stray_id)])?;
             if let Some(stray) = claim.dirs.first() {
-                self.unpark(stray, topic, id)?;
+                self.adopt_as_partition(stray, topic, id)?;
             }
             Ok(())
         })
@@ -161,23 +161,23 @@ impl LogDir {
 
     /// Renames the directory of a partition that is not open to a stray, and saves its checkpointed
     /// offsets in it.
-    pub(in crate::log_dir) fn park_as_stray(
+    pub(in crate::log_dir) fn set_aside_as_stray(
         &self,
         topic: &str,
         partition: PartitionIndex,
     ) -> Result<(), DiskError> {
         self.save_marks(self.marks_of(topic, partition), partition)?;
-        self.park_without_marks(topic, partition, "neither assigned nor deleted")
+        self.set_aside_without_marks(topic, partition, "neither assigned nor deleted")
     }
 
     /// Renames the directory of a partition that is not open to a stray, and logs `cause`.
-    pub(in crate::log_dir) fn park_without_marks(
+    pub(in crate::log_dir) fn set_aside_without_marks(
         &self,
         topic: &str,
         partition: PartitionIndex,
         cause: &str,
     ) -> Result<(), DiskError> {
-        let _changing = self.parking.changing.lock();
+        let _changing = self.set_aside_state.changing.lock();
         let from = self.partition_path(topic, partition);
         self.detach_from_journal(&from)?;
         self.move_to_stray(&from, topic, partition, cause)

@@ -107,7 +107,7 @@ fn a_swap_that_a_full_copy_on_write_disk_interrupts_is_completed_later() {
     assert_eq!(rig.table(), table);
     rig.files.set_faults(Faults::default());
     rig.clean(4 * RETENTION_MS).unwrap();
-    assert_eq!(rig.power_cut(0).table(), table);
+    assert_eq!(rig.power_loss(0).table(), table);
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn a_follower_with_compaction_gaps_survives_a_power_loss_after_every_batch() {
         assert!(copy_batch(&leader, &mut follower));
         follower.flush();
         follower.checkpoint();
-        follower = follower.power_cut(1);
+        follower = follower.power_loss(1);
         assert_eq!(follower.recovery.truncated_bytes, 0);
     }
     assert_eq!(follower.contents(), leader.contents());

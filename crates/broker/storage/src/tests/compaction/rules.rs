@@ -32,7 +32,7 @@ fn a_tombstone_expires_on_an_idle_log_even_after_a_restart() {
     rig.clean(10).unwrap();
     assert_eq!(rig.records(), ["1:b=1", "2:a"]);
     assert_eq!(rig.headers()[1].base_timestamp, after(10 + RETENTION_MS).0);
-    let mut rig = rig.power_cut(1);
+    let mut rig = rig.power_loss(1);
     assert_eq!(rig.clean(9 + RETENTION_MS), None);
     let held = rig
         .log

@@ -176,7 +176,7 @@ impl World {
             return;
         }
         let _ = rig.log.begin_flush().map(crate::FlushJob::run);
-        let rig = self.replicas.remove(at).power_cut(self.random.draw());
+        let rig = self.replicas.remove(at).power_loss(self.random.draw());
         self.replicas.insert(at, rig);
     }
 
@@ -201,7 +201,7 @@ impl World {
         let rig = match self.random.below(3) {
             0 => rig.restart(),
             1 => rig.kill(),
-            _ => rig.power_cut(self.random.draw()),
+            _ => rig.power_loss(self.random.draw()),
         };
         self.replicas.insert(at, rig);
     }
