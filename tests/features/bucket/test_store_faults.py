@@ -166,7 +166,7 @@ def test_a_cluster_on_copies_of_the_disks_leaves_the_bucket_to_the_original(rig:
     topic.settle()
     copy.cluster.start()
     topic.at(copy).fill(2500, "copy")
-    until("the copy to notice", lambda: "has the same claim" in copy.cluster.logs())
+    until("the copy to notice", lambda: "has the same ownership record" in copy.cluster.logs())
     assert copy.cli.attempt("cluster health").code != 0
     rig.next_point(6)
     site.cli.run("cluster health --wait 1m")

@@ -182,8 +182,8 @@ impl Bucket {
     /// Downloads the index of the object `name`, bypassing the cache.
     ///
     /// # Errors
-    /// `Missing` or `Corrupt` if the object is absent or damaged, and `Unavailable` if the store fails. The
-    /// index of another object counts as damage.
+    /// `Missing` or `Corrupt` if the object is absent or damaged, and `Unavailable` if the store
+    /// fails. The index of another object counts as damage.
     pub async fn get_index(&self, name: &str, data: DataRef) -> Result<Index, BucketError> {
         let range = data.batch_bytes..data.batch_bytes.saturating_add(data.index_bytes);
         let index: Index = self.get_value(BUCKET_INDEX, name, Some(range)).await?;
@@ -199,8 +199,8 @@ impl Bucket {
     /// Downloads consecutive chunks of one object with a single request.
     ///
     /// # Errors
-    /// `Missing` if the object is absent, `Corrupt` if any chunk is short or has a wrong checksum, and
-    /// `Unavailable` if the store fails.
+    /// `Missing` if the object is absent, `Corrupt` if any chunk is short or has a wrong checksum,
+    /// and `Unavailable` if the store fails.
     pub async fn get_chunks(
         &self,
         name: &str,

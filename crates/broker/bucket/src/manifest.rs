@@ -79,8 +79,8 @@ pub(crate) struct Page {
 }
 
 impl Manifest {
-    /// Updates [`Manifest::later_markers`] for the next segment, which has the batches of `writer`, ends
-    /// at `end` and overlaps the transactions in `aborted`.
+    /// Updates [`Manifest::later_markers`] for the next segment, which has the batches of `writer`,
+    /// ends at `end` and overlaps the transactions in `aborted`.
     pub fn track_transactions(&mut self, writer: &DataWriter, end: Offset, aborted: &[Aborted]) {
         let aborted_later = aborted
             .iter()
@@ -125,8 +125,8 @@ impl Bucket {
     /// Uploads the batches of `writer`, which must have some, as a segment.
     ///
     /// # Errors
-    /// `Unavailable` if the upload fails or cannot be read back. That may leave an object to which no
-    /// manifest refers.
+    /// `Unavailable` if the upload fails or cannot be read back. That may leave an object to which
+    /// no manifest refers.
     pub async fn put_segment(
         &self,
         id: PartitionId,
@@ -178,7 +178,8 @@ impl Bucket {
     /// Downloads the manifest of `log`. Returns an empty manifest if `log` has none.
     ///
     /// # Errors
-    /// `Missing` or `Corrupt` if the manifest is absent or damaged, and `Unavailable` if the store fails.
+    /// `Missing` or `Corrupt` if the manifest is absent or damaged, and `Unavailable` if the store
+    /// fails.
     pub async fn get_manifest(
         &self,
         id: PartitionId,
@@ -272,8 +273,8 @@ impl Bucket {
     /// Returns the ids of the objects that belong to `log`, except segments below its start.
     ///
     /// # Errors
-    /// `Missing` or `Corrupt` if the manifest or a page is absent or damaged, and `Unavailable` if the store
-    /// fails.
+    /// `Missing` or `Corrupt` if the manifest or a page is absent or damaged, and `Unavailable` if
+    /// the store fails.
     pub async fn objects_of(
         &self,
         id: PartitionId,
@@ -296,7 +297,8 @@ impl Bucket {
     /// truncated to end where `removed` starts.
     ///
     /// # Errors
-    /// A page cannot be read or uploaded. `manifest` may then have lost segments, and must be discarded.
+    /// Fails if a page cannot be read or uploaded. `manifest` may then have lost segments, and must
+    /// be discarded.
     pub async fn splice(
         &self,
         id: PartitionId,

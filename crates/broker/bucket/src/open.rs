@@ -77,7 +77,7 @@ pub enum OpenError {
 /// Creates the client of a bucket, without any I/O. `options` has the form `key=value,…`.
 ///
 /// # Errors
-/// The URL or an option is invalid. The message holds no secret.
+/// Fails if the URL or an option is invalid. The message holds no secret.
 pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, OpenError> {
     let pairs = options
         .split(',')

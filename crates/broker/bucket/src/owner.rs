@@ -87,7 +87,8 @@ impl Bucket {
     /// Writes the heartbeat `id` for metadata at `position`, and then deletes the `old` ones.
     ///
     /// # Errors
-    /// `Unavailable` if the store fails. No old heartbeat is deleted unless the new one was written.
+    /// `Unavailable` if the store fails. No old heartbeat is deleted unless the new one was
+    /// written.
     pub async fn replace_heartbeats(
         &self,
         old: &[(ObjectId, Position)],

@@ -13,7 +13,8 @@ use crate::{
     store::BucketError,
 };
 
-/// A state to which the cluster can be restored: its metadata, and where each partition's records are.
+/// A state to which the cluster can be restored: its metadata, and where each partition's records
+/// are.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Point {
@@ -80,7 +81,8 @@ impl Bucket {
     /// Downloads a restore point, without the records to which it refers.
     ///
     /// # Errors
-    /// `Missing` or `Corrupt` if the point is absent or damaged, and `Unavailable` if the store fails.
+    /// `Missing` or `Corrupt` if the point is absent or damaged, and `Unavailable` if the store
+    /// fails.
     pub async fn get_point(&self, id: PointId) -> Result<Point, BucketError> {
         let name = names::point(id);
         let point: Point = self.get_value(BUCKET_POINT, &name, None).await?;
@@ -96,8 +98,8 @@ impl Bucket {
     /// Uploads a restore point. The objects to which it refers must already be in the bucket.
     ///
     /// # Errors
-    /// `Unavailable` if the point exceeds 1 GiB before compression, in which case nothing is written, or if
-    /// the upload fails or cannot be read back, in which case the point may exist.
+    /// `Unavailable` if the point exceeds 1 GiB before compression, in which case nothing is
+    /// written, or if the upload fails or cannot be read back, in which case the point may exist.
     pub async fn put_point(&self, point: &Point) -> Result<(), BucketError> {
         let name = names::point(point.id);
         let encoded = codec::encode(point);

@@ -50,8 +50,8 @@ impl Bucket {
     /// Returns the chunk that has the first batch at or after `offset`, which must be in `log`.
     ///
     /// # Errors
-    /// `Missing` if no segment covers `offset` or an object is absent, `Corrupt` if an object is damaged, and
-    /// `Unavailable` if the store fails.
+    /// `Missing` if no segment covers `offset` or an object is absent, `Corrupt` if an object is
+    /// damaged, and `Unavailable` if the store fails.
     pub async fn read(
         &self,
         id: PartitionId,
@@ -76,11 +76,12 @@ impl Bucket {
         futures::join!(wanted, ahead).0
     }
 
-    /// Returns the first chunk that ends after `offset` and has a timestamp of at least `timestamp`.
+    /// Returns the first chunk that ends after `offset` and has a timestamp of at least
+    /// `timestamp`.
     ///
     /// # Errors
-    /// `Missing` or `Corrupt` if an object that the search needs is absent or damaged, and `Unavailable` if
-    /// the store fails.
+    /// `Missing` or `Corrupt` if an object that the search needs is absent or damaged, and
+    /// `Unavailable` if the store fails.
     pub async fn read_since(
         &self,
         id: PartitionId,
@@ -113,8 +114,8 @@ impl Bucket {
     /// and that offset itself.
     ///
     /// # Errors
-    /// `Missing` or `Corrupt` if the manifest or a page is absent or damaged, and `Unavailable` if the store
-    /// fails.
+    /// `Missing` or `Corrupt` if the manifest or a page is absent or damaged, and `Unavailable` if
+    /// the store fails.
     pub async fn max_timestamp(
         &self,
         id: PartitionId,
@@ -142,11 +143,12 @@ impl Bucket {
         Ok((largest, from))
     }
 
-    /// Returns the first segment that ends after `offset` and has a timestamp of at least `timestamp`.
+    /// Returns the first segment that ends after `offset` and has a timestamp of at least
+    /// `timestamp`.
     ///
     /// # Errors
-    /// `Missing` or `Corrupt` if the manifest or a page is absent or damaged, and `Unavailable` if the store
-    /// fails.
+    /// `Missing` or `Corrupt` if the manifest or a page is absent or damaged, and `Unavailable` if
+    /// the store fails.
     pub async fn find_segment(
         &self,
         id: PartitionId,
@@ -198,7 +200,8 @@ impl Bucket {
         }
     }
 
-    /// If one of the first `wanted` chunks is not cached, downloads it and its successors in one request.
+    /// If one of the first `wanted` chunks is not cached, downloads it and its successors in one
+    /// request.
     fn begin_run(&self, segment: Segment, chunks: &[Chunk], wanted: usize, tenant: &Tenant) {
         let key = |chunk: &Chunk| (segment.data.id, chunk.position);
         let is_absent = |chunk: &Chunk| !self.cache.contains(key(chunk));
@@ -242,7 +245,7 @@ impl Bucket {
     /// Like [`Bucket::get_manifest`], through the cache.
     ///
     /// # Errors
-    /// See [`Bucket::get_manifest`]. A failure is not cached, so the next call tries again.
+    /// The same as [`Bucket::get_manifest`]. A failure is not cached, so the next call tries again.
     pub async fn manifest(
         &self,
         id: PartitionId,

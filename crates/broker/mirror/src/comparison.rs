@@ -1,5 +1,5 @@
-//! Compares the committed content of a partition with the source's, if the source had compacted some
-//! of the records before they were copied.
+//! Compares the committed content of a partition with the source's, if the source had compacted
+//! some of the records before they were copied.
 //!
 //! Such a copy may have missed a tombstone or a transaction marker. The fetched batches do not show
 //! that, so both logs are read in full.

@@ -74,7 +74,7 @@ pub trait Host: Send + Sync + 'static {
     /// Returns a client that connects to the source on first use.
     ///
     /// # Errors
-    /// The options are invalid on this broker.
+    /// Fails if the options are invalid on this broker.
     fn connect(&self, options: &MirrorOptions) -> Result<Box<dyn SourceClient>, MirrorError>;
 
     /// Delivers a call to [`crate::Mirrors::serve`] on another broker. `None` if that fails.

@@ -20,7 +20,7 @@ pub fn gap_problems(image: &Image, mirror: &str) -> BTreeSet<String> {
              further behind than the source's delete.retention.ms at the time, run {accept}, or else {COPY_AGAIN}"
         ),
         Gap::Unknown => format!(
-            "the recovered controllers may have forgotten a gap: if the brokers have logged none, run {accept}"
+            "the recovered controllers may have forgotten a gap in the copy: if no broker has logged a warning about a gap, run {accept}"
         ),
     };
     let mut problems = BTreeSet::new();

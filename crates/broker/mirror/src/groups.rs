@@ -9,7 +9,7 @@ use ottla_coordinator::{
 };
 use ottla_metadata::Image;
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerId, Offset, PartitionId, ProducerId, TopicId};
+use ottla_types::{BrokerId, Offset, PartitionId, PartitionIndex, ProducerId, TopicId};
 
 use crate::{
     context::{CALL_TIMEOUT, Context, MirrorError},
@@ -271,29 +271,34 @@ impl Groups {
     /// Returns the changed offsets and share group states of mirrored partitions, by group. Offsets
     /// beyond the consistent cut are capped at it.
     fn changes(&mut self, mirror: &str, image: &Image) -> BTreeMap<String, GroupImport> {
-        let topics = image
-            .topics_of_mirror(mirror)
-            .filter(|(_, topic)| is_data(&topic.source_name));
         let mut by_name = BTreeMap::new();
         let mut by_source_id = BTreeMap::new();
-        for (topic_id, topic) in topics {
-            by_name.insert(&topic.source_name, (topic_id, topic.source_id));
-            by_source_id.insert(topic.source_id, topic_id);
+        for (topic_id, topic) in image.topics_of_mirror(mirror) {
+            if is_data(&topic.source_name) {
+                by_name.insert(&topic.source_name, (topic_id, topic.source_id));
+                by_source_id.insert(topic.source_id, topic_id);
+            }
         }
-        let end_of = |topic_id, partition| {
-            let id = PartitionId {
-                topic_id,
-                partition,
-            };
-            image.mirror_bounds(id).map(|bounds| bounds.end)
-        };
-        let mut groups = BTreeMap::<String, GroupImport>::new();
+        let mut groups = BTreeMap::new();
+        self.add_changed_offsets(image, &by_name, &mut groups);
+        self.add_changed_shares(image, &by_source_id, &mut groups);
+        groups
+    }
+
+    /// Adds the changed committed offsets to `groups`. `by_name` has the local id and the source's
+    /// id of each mirrored topic.
+    fn add_changed_offsets(
+        &mut self,
+        image: &Image,
+        by_name: &BTreeMap<&String, (TopicId, Option<TopicId>)>,
+        groups: &mut BTreeMap<String, GroupImport>,
+    ) {
         for key @ (group_id, name, partition) in &self.state.changed_offsets {
             self.held_offsets.remove(key);
             let Some(&(topic_id, source_id)) = by_name.get(name) else {
                 continue;
             };
-            let Some(end) = end_of(topic_id, *partition).map(Offset::get) else {
+            let Some(end) = cut_end(image, topic_id, *partition).map(Offset::get) else {
                 continue;
             };
             // Ignore an offset that was committed for an earlier topic with the same name.
@@ -323,12 +328,22 @@ impl Groups {
                 offset,
             ));
         }
+    }
+
+    /// Adds the changed share group states to `groups`. `by_source_id` has the local id of each
+    /// mirrored topic.
+    fn add_changed_shares(
+        &mut self,
+        image: &Image,
+        by_source_id: &BTreeMap<Option<TopicId>, TopicId>,
+        groups: &mut BTreeMap<String, GroupImport>,
+    ) {
         for key @ (group_id, id) in &self.state.changed_shares {
             self.held_shares.remove(key);
             let Some(&topic_id) = by_source_id.get(&Some(id.topic_id)) else {
                 continue;
             };
-            let Some(end) = end_of(topic_id, id.partition) else {
+            let Some(end) = cut_end(image, topic_id, id.partition) else {
                 continue;
             };
             let share = self.state.shares.get(key);
@@ -349,8 +364,16 @@ impl Groups {
                 .shares
                 .push((PartitionId { topic_id, ..*id }, share));
         }
-        groups
     }
+}
+
+/// Returns a mirrored partition's end offset in the consistent cut.
+fn cut_end(image: &Image, topic_id: TopicId, partition: PartitionIndex) -> Option<Offset> {
+    let id = PartitionId {
+        topic_id,
+        partition,
+    };
+    image.mirror_bounds(id).map(|bounds| bounds.end)
 }
 
 /// Has every group coordinator move offsets that are beyond the consistent cut back to it. Fails if

@@ -161,7 +161,8 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError>
             Ok(Reply::Imported(import::store(cx, groups, producers).await?))
         }
         Call::Rewind(mirror) => {
-            // This broker must know the final cut, and which groups it coordinates.
+            // Catch up with the controller first: this broker must know the final consistent cut,
+            // and which groups it coordinates.
             cx.broker.barrier(cx.now() + CALL_TIMEOUT).await?;
             await_earlier_commits(cx).await?;
             import::rewind(cx, &mirror).await?;

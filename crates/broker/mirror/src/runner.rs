@@ -249,8 +249,9 @@ impl Runner<'_> {
         }
     }
 
-    /// Imports the group offsets up to the consistent cut in `image`, and notes whether the source is
-    /// still in use. Returns the writes or open transaction that a planned promotion must wait for.
+    /// Imports the group offsets up to the consistent cut in `image`, and notes whether the source
+    /// is still in use. Returns the writes or open transaction that a planned promotion must wait
+    /// for.
     async fn sync_groups(
         &mut self,
         round: &Round<'_>,
@@ -375,7 +376,8 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Completes the `status` of a round that ended with `result`, and makes it visible to operators.
+    /// Completes the `status` of a round that ended with `result`, and makes it visible to
+    /// operators.
     fn publish(&mut self, mut status: MirrorStatus, result: Result<(), MirrorError>) {
         let image = self.cx.broker.image();
         let name = self.name;

@@ -161,7 +161,8 @@ impl Mirrors {
         Some(encode_reply(reply))
     }
 
-    /// Checks that the mirror `name` could run with these options, and returns the source's cluster id.
+    /// Checks that the mirror `name` could run with these options, and returns the source's cluster
+    /// id.
     ///
     /// # Errors
     /// Fails if the source cannot be read or is this cluster, or if this cluster already has a

@@ -281,7 +281,7 @@ pub(crate) enum OffsetKind {
 /// Returns a Kafka client for the brokers of a source, which connects on first use.
 ///
 /// # Errors
-/// The client properties are invalid, or name a file that cannot be read.
+/// Fails if the client properties are invalid, or name a file that cannot be read.
 pub fn connect_to_source(options: &MirrorOptions) -> Result<Admin, MirrorError> {
     connect(&options.bootstrap, options, "")
 }

@@ -1,4 +1,5 @@
-//! Sends the changes of the source's settings to the controller, and reports those that do not apply.
+//! Sends the changes of the source's settings to the controller, and reports those that do not
+//! apply.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -8,7 +8,8 @@ use tracing::{info, warn};
 use ottla_client::{Topic, TopicPartition};
 use ottla_coordinator::{StateTopic, cut::Reach};
 use ottla_metadata::{
-    CreateTopic, MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, Outcome, SourceTopic,
+    CreateTopic, Image, MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, Outcome, Setting, SettingValue,
+    SourceTopic,
 };
 use ottla_types::{LeaderEpoch, PartitionId, TopicId};
 
@@ -60,25 +61,7 @@ pub(crate) async fn follow(
     let mut count = 0;
     let mut uncopied = Uncopied::new();
     status.notices.extend(listing.notices());
-    for (_, own) in image
-        .topics_of_mirror(name)
-        .filter(|(_, topic)| !listing.has(topic))
-    {
-        let topic = &own.source_name;
-        // Stop if the source has lost a coordinator topic. Its disks may have been wiped, and
-        // following it would also remove the copied ACLs and users.
-        if !is_data(topic) {
-            let local = local_name(name, topic);
-            return Err(MirrorError::Refused(format!(
-                "the source has lost {topic}, and perhaps its disks: promote with force, or delete {local} here to go on"
-            )));
-        }
-        if !listing.topics.contains_key(topic) {
-            status.notices.push(format!(
-                "the topic {topic} is deleted on the source, or no longer selected; its copy stays until you delete it"
-            ));
-        }
-    }
+    report_deleted(&image, name, listing, status)?;
     for (source_name, topic) in &listing.topics {
         let local = local_name(name, source_name);
         let id = image.topic_ids.get(&local);
@@ -121,16 +104,11 @@ pub(crate) async fn follow(
     }
     let mut topics = describe(cx, name, source, &missing).await?;
     topics.truncate(fitting(&topics));
+    // Copy the ACLs before creating the topics, because a topic without its ACLs could be open to
+    // everyone.
     if cx.server.authorizer.is_some() {
-        // Copy the ACLs before creating the topics, because a topic without its ACLs could be open
-        // to everyone.
-        let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.as_str()));
-        let mut acls = copied_acls(source, &names, &mut Vec::new()).await?;
-        if let Some(stored) = image.mirrors.get(name) {
-            acls.retain(|key, _| !stored.copied.contains_key(key) && !stored.found.contains(key));
-        }
-        let changes = acls.into_iter().map(|(key, value)| (key, Some(value)));
-        send_changes(cx, name, mirror, changes.collect()).await?;
+        let changes = new_acls(&image, name, source, &topics).await?;
+        send_changes(cx, name, mirror, changes).await?;
     }
 
     let Outcome::CreatedPartitions(results) = cx
@@ -153,6 +131,52 @@ pub(crate) async fn follow(
         }
     }
     Ok(uncopied)
+}
+
+/// Adds a notice for each copied topic that the source has deleted.
+///
+/// Fails if the source has lost a coordinator topic. Its disks may have been wiped, and following
+/// it would also remove the copied ACLs and users.
+fn report_deleted(
+    image: &Image,
+    name: &str,
+    listing: &Listing,
+    status: &mut MirrorStatus,
+) -> Result<(), MirrorError> {
+    let copies = image.topics_of_mirror(name);
+    for (_, own) in copies.filter(|(_, topic)| !listing.has(topic)) {
+        let topic = &own.source_name;
+        if !is_data(topic) {
+            let local = local_name(name, topic);
+            return Err(MirrorError::Refused(format!(
+                "the source has lost {topic}, and perhaps its disks: promote with force, or delete {local} here to go on"
+            )));
+        }
+        if !listing.topics.contains_key(topic) {
+            status.notices.push(format!(
+                "the topic {topic} is deleted on the source, or no longer selected; its copy stays until you delete it"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the source's ACLs for `topics` that the mirror has not seen yet, as changes to send.
+async fn new_acls(
+    image: &Image,
+    name: &str,
+    source: &Source,
+    topics: &[SourceTopic],
+) -> Result<Vec<(Setting, Option<SettingValue>)>, MirrorError> {
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.as_str()));
+    let mut acls = copied_acls(source, &names, &mut Vec::new()).await?;
+    if let Some(stored) = image.mirrors.get(name) {
+        acls.retain(|key, _| !stored.copied.contains_key(key) && !stored.found.contains(key));
+    }
+    Ok(acls
+        .into_iter()
+        .map(|(key, value)| (key, Some(value)))
+        .collect())
 }
 
 async fn describe(

@@ -1,4 +1,5 @@
-//! Reads the source's SCRAM users. Only Kafka's metadata log has their keys, at a controller listener.
+//! Reads the source's SCRAM users. Only Kafka's metadata log has their keys, at a controller
+//! listener.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
 //! What a broker does with the bucket: it uploads the logs that it leads (ADR 48), takes part in
-//! backup rounds, and downloads what is being restored (ADR 49). Reads for clients are in `ottla-broker`.
+//! backup rounds, and downloads what is being restored (ADR 49). Reads for clients are in
+//! `ottla-broker`.
 //!
 //! Every task is a future that uses the broker's clock, so the simulator runs the same code.
 //!

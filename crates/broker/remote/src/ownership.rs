@@ -18,7 +18,7 @@ const INTERVAL_MS: u64 = 10_000;
 const START_BACKOFF: Backoff =
     Backoff::new(Duration::from_millis(20), Duration::from_millis(1_280));
 const TIMEOUT: Duration = Duration::from_secs(30);
-const IS_COPY: &str = "another running cluster has the same claim on the bucket. If this one runs on \
+const IS_COPY: &str = "another running cluster has the same ownership record for the bucket. If this one runs on \
     copies of its disks, remove ottla.remote.storage.url; otherwise stop the other, and restart this broker";
 
 pub(crate) async fn run(cx: &Context) {
@@ -184,7 +184,7 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
     let mut owner = cx.bucket.owner().await?;
     let is_first = cx.broker.runs_cluster_jobs(&image);
     if is_first && let Some(owner_epoch) = available_owner_epoch(cx, &image, owner.as_ref()) {
-        info!(owner_epoch, "claiming the bucket");
+        info!(owner_epoch, "taking ownership of the bucket");
         let claim = Owner {
             owner_epoch,
             cluster_id: image.cluster_id.clone().unwrap_or_default(),
@@ -205,7 +205,7 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
     }
     if own.is_some() && cx.broker.image().bucket.is_none() {
         return Err(RemoteError::Interrupted(
-            "the claim on the bucket is not in the metadata yet".to_owned(),
+            "the ownership of the bucket is not in the metadata yet".to_owned(),
         ));
     }
     cx.owner_epoch().ok_or_else(|| {

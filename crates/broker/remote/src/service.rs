@@ -112,7 +112,8 @@ impl Remote {
     /// has all its partitions. Each new partition has no leader until its records are downloaded.
     ///
     /// # Errors
-    /// There is no such point or topic, `target` cannot be created, or the bucket cannot be read.
+    /// Fails if there is no such point or topic, `target` cannot be created, or the bucket cannot
+    /// be read.
     pub async fn restore_topic(
         &self,
         source: &str,
@@ -126,7 +127,7 @@ impl Remote {
     /// if the metadata does not know of them.
     ///
     /// # Errors
-    /// The bucket cannot be read.
+    /// Fails if the bucket cannot be read.
     pub async fn has_tiered_records(&self, id: PartitionId) -> Result<bool, RemoteError> {
         let bucket = &self.0.cx.bucket;
         let newest = RemoteLog {

@@ -15,7 +15,8 @@ use parking_lot::RwLock;
 
 use ottla_types::{Offset, ProducerId};
 
-/// The offset range of an aborted transaction, whose records `read_committed` consumers skip (KIP-98).
+/// The offset range of an aborted transaction, whose records `read_committed` consumers skip
+/// (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
     pub producer_id: ProducerId,

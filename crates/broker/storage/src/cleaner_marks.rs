@@ -95,7 +95,7 @@ impl CleanerCheckpoint {
     /// Parses a `cleaner-marks` file.
     ///
     /// # Errors
-    /// The file is corrupt, or was written by a newer version.
+    /// Fails if the file is corrupt, or was written by a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         let mut body = CLEANER_MARKS.open(bytes)?;
         if body.len() != BODY_BYTES {

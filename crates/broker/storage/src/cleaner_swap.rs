@@ -34,8 +34,8 @@ enum Step {
 }
 
 impl PendingSwap {
-    /// Plans the steps after the commit. `inputs` has the base offsets of the replaced segments in the
-    /// partition directory `dir`, oldest first, and is not empty.
+    /// Plans the steps after the commit. `inputs` has the base offsets of the replaced segments in
+    /// the partition directory `dir`, oldest first, and is not empty.
     pub(crate) fn begin(&self, state: &DirState, dir: &Path, inputs: &[Offset]) {
         let mut steps = self.steps.lock();
         for &input in inputs {
@@ -70,7 +70,7 @@ impl PendingSwap {
     /// Runs the remaining steps, if there are any.
     ///
     /// # Errors
-    /// A step has failed, as on a full disk. The next call continues with that step.
+    /// Fails if a step has failed, as on a full disk. The next call continues with that step.
     pub(crate) fn complete(&self, state: &DirState) -> Result<(), DiskError> {
         let mut steps = self.steps.lock();
         while let Some(step) = steps.front() {

@@ -429,7 +429,8 @@ impl DirState {
     }
 
     /// Creates an empty `.damaged` marker in a partition directory. It must be durable before the
-    /// recovery floor is lowered, or recovery after a crash could discard valid segments as a torn write.
+    /// recovery floor is lowered, or recovery after a crash could discard valid segments as a torn
+    /// write.
     pub(crate) fn write_damage_marker(&self, dir: &Path, segment: Offset) -> Result<(), DiskError> {
         let path = dir.join(names::quarantine_file(segment, 0, names::DAMAGED));
         self.check_read("create", &path, self.files.open(&path, Access::Create))?;

@@ -79,8 +79,8 @@ pub trait Lock: Send + Sync + fmt::Debug {
     }
 }
 
-/// The file system operations that storage uses, so that tests can substitute an in-memory disk that
-/// injects faults.
+/// The file system operations that storage uses, so that tests can substitute an in-memory disk
+/// that injects faults.
 pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// Opens a file. Symbolic links are not followed (guarantee `malformed-input-rejected`).
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>>;
@@ -119,7 +119,8 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
         IoCounts::default()
     }
 
-    /// Returns whether one job may spread its calls over threads. A simulated disk needs a fixed order.
+    /// Returns whether one job may spread its calls over threads. A simulated disk needs a fixed
+    /// order.
     fn allows_threads(&self) -> bool {
         false
     }
@@ -157,7 +158,7 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Preallocates disk space for the first `bytes` of the file without changing its size.
     ///
     /// # Errors
-    /// The file system is full or does not support preallocation.
+    /// Fails if the file system is full or does not support preallocation.
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         let _ = bytes;
         Err(io::ErrorKind::Unsupported.into())
@@ -203,10 +204,11 @@ pub trait File: fmt::Debug + Send + Sync {
     fn sync_in_steps(&self) -> io::Result<()> {
         self.sync()
     }
-    /// Starts writing the file's dirty pages to the disk, so that the next sync has less to do. This
-    /// makes nothing durable, and leaves write errors for that sync to report.
+    /// Starts writing the file's dirty pages to the disk, so that the next sync has less to do.
+    /// This makes nothing durable, and leaves write errors for that sync to report.
     fn start_writeback(&self) {}
-    /// Writes the dirty pages of a byte range to the disk, and waits for them. This makes nothing durable.
+    /// Writes the dirty pages of a byte range to the disk, and waits for them. This makes nothing
+    /// durable.
     ///
     /// # Errors
     /// As for [`File::sync`], which will not report the same error again.
@@ -224,7 +226,7 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Returns the file descriptor for `sendfile`, or `None` for an in-memory file.
     ///
     /// # Errors
-    /// The file cache has closed the file and cannot reopen it.
+    /// Fails if the file cache has closed the file and cannot reopen it.
     fn descriptor(&self) -> io::Result<Option<Arc<std::fs::File>>> {
         Ok(None)
     }

@@ -374,8 +374,8 @@ impl Indexes {
         }
     }
 
-    /// Finds the last entry that satisfies `predicate` by binary search. `predicate` must be true for a
-    /// prefix of the index and false after it.
+    /// Finds the last entry that satisfies `predicate` by binary search. `predicate` must be true
+    /// for a prefix of the index and false after it.
     pub(crate) fn last_offset_where(
         &self,
         predicate: impl Fn(OffsetEntry) -> bool,
@@ -388,8 +388,8 @@ impl Indexes {
         self.hint(found)
     }
 
-    /// Finds the last entry that satisfies `predicate` by binary search. `predicate` must be true for a
-    /// prefix of the index and false after it.
+    /// Finds the last entry that satisfies `predicate` by binary search. `predicate` must be true
+    /// for a prefix of the index and false after it.
     pub(crate) fn last_time_where(
         &self,
         predicate: impl Fn(TimeEntry) -> bool,

@@ -228,7 +228,8 @@ impl Log {
             .is_some()
     }
 
-    /// Returns whether a producer that looks new may have written batches of which this log has no trace.
+    /// Returns whether a producer that looks new may have written batches of which this log has no
+    /// trace.
     pub fn may_have_lost_producer(&self, producer_id: i64) -> bool {
         self.producers.current().forgotten.has_unknown_ids() && !self.knows_producer(producer_id)
     }
@@ -283,8 +284,8 @@ impl Log {
         self.producers.set_imported_epoch(epoch);
     }
 
-    /// Reports the high watermark to the log and returns the last stable offset: the first offset of
-    /// the oldest transaction without a marker below the high watermark (guarantee
+    /// Reports the high watermark to the log and returns the last stable offset: the first offset
+    /// of the oldest transaction without a marker below the high watermark (guarantee
     /// `read-committed-isolation`). The result lies between the log start offset and the high
     /// watermark.
     pub fn advance_last_stable_offset(&mut self, high_watermark: Offset) -> Offset {

@@ -83,8 +83,8 @@ pub struct OpenedDir {
     pub boot_id_changed: bool,
 }
 
-/// An open log directory, with its identity, checkpoints and journal. It opens and deletes the logs of
-/// its partitions, and is locked against other processes until it is dropped (guarantee
+/// An open log directory, with its identity, checkpoints and journal. It opens and deletes the logs
+/// of its partitions, and is locked against other processes until it is dropped (guarantee
 /// `unique-node-identity`).
 #[derive(Debug)]
 pub struct LogDir {
@@ -113,7 +113,7 @@ impl LogDir {
     /// Opens and locks a log directory, creating it if missing. Call [`check_formats`] first.
     ///
     /// # Errors
-    /// The directory is locked, belongs to another node, or cannot be read or written.
+    /// Fails if the directory is locked, belongs to another node, or cannot be read or written.
     pub fn open(
         path: &Path,
         node_id: BrokerId,
@@ -130,7 +130,7 @@ impl LogDir {
     /// Like [`LogDir::open`], for one of `count` directories that share the limit on open files.
     ///
     /// # Errors
-    /// The directory is locked, belongs to another node, or cannot be read or written.
+    /// Fails if the directory is locked, belongs to another node, or cannot be read or written.
     pub fn open_one_of(
         count: usize,
         path: &Path,
@@ -200,7 +200,7 @@ impl LogDir {
     /// long that takes.
     ///
     /// # Errors
-    /// The disk is full, or has failed, which takes the directory offline (guarantee
+    /// Fails if the disk is full, or has failed, which takes the directory offline (guarantee
     /// `disk-failure-isolation`).
     pub fn probe(&self) -> Result<(), crate::DiskError> {
         self.probe.run(&self.state)
@@ -253,8 +253,8 @@ impl LogDir {
     /// Returns the free and total space of the directory's file system.
     ///
     /// # Errors
-    /// The file system cannot be queried, or the directory was moved, replaced, emptied or unmounted.
-    /// The latter takes it offline.
+    /// Fails if the file system cannot be queried, or the directory was moved, replaced, emptied or
+    /// unmounted. The latter takes it offline.
     pub fn space(&self) -> Result<DiskSpace, LogDirError> {
         self.ensure_in_place()?;
         let path = self.path();

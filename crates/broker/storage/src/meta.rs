@@ -167,7 +167,7 @@ pub enum PartitionMetadataError {
 /// Parses the topic id from the text of `partition.metadata`.
 ///
 /// # Errors
-/// The version or the topic id is missing or invalid.
+/// Fails if the version or the topic id is missing or invalid.
 pub fn parse_partition_metadata(text: &str) -> Result<TopicId, PartitionMetadataError> {
     let value = |key| {
         text.lines()

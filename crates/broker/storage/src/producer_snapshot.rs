@@ -122,7 +122,7 @@ impl KafkaSnapshot<'_> {
     /// Parses the header. Call [`KafkaSnapshot::check_count`] next.
     ///
     /// # Errors
-    /// The header is incomplete, or has the wrong version or CRC.
+    /// Fails if the header is incomplete, or has the wrong version or CRC.
     pub fn parse(bytes: &[u8]) -> Result<KafkaSnapshot<'_>, SnapshotError> {
         let mut input = bytes;
         if input.remaining() < KAFKA_HEADER {
@@ -247,7 +247,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<(Producers, Manifest)> {
 /// are not parsed, only covered by the CRC.
 ///
 /// # Errors
-/// The file is corrupt, or was written by a newer version.
+/// Fails if the file is corrupt, or was written by a newer version.
 pub fn parse_producers(bytes: &[u8]) -> Result<Vec<ProducerEntry>, FormatError> {
     let mut input = PRODUCERS.open(bytes)?;
     let count = input.try_get_u32().map_err(|_| FormatError::Corrupt)?;

@@ -6,8 +6,8 @@
 //!   `idempotent-writes`).
 //! * The last five batches of each producer are kept, matching the in-flight limit (guarantee
 //!   `idempotent-writes`).
-//! * Expiration uses the broker's monotonic clock and, across restarts, the cluster's clock. It never
-//!   uses client-supplied timestamps (guarantees `idempotent-writes`, `no-early-expiry`).
+//! * Expiration uses the broker's monotonic clock and, across restarts, the cluster's clock. It
+//!   never uses client-supplied timestamps (guarantees `idempotent-writes`, `no-early-expiry`).
 //! * At most `producer_ids_max` producers without an open transaction are tracked (guarantee
 //!   `bounded-resources`). A producer with an open transaction is never removed.
 //! * A producer that is dropped before it expires stays listed in [`Forgotten`] (guarantee

@@ -100,7 +100,8 @@ pub(crate) struct Shared {
     pub(crate) origin: Option<LogReader>,
 }
 
-/// Reads a log from any thread while its owner writes it. Clones are cheap, and all see later appends.
+/// Reads a log from any thread while its owner writes it. Clones are cheap, and all see later
+/// appends.
 #[derive(Clone, Debug)]
 pub struct LogReader {
     shared: Arc<Shared>,
@@ -140,11 +141,11 @@ impl LogSlice {
             .is_cached(position(bytes.start)..position(bytes.end))
     }
 
-    /// Returns the file descriptor for `sendfile`, or `None` if some of the slice is only in memory.
-    /// Hold it for one call only: it does not count against the file cache's capacity.
+    /// Returns the file descriptor for `sendfile`, or `None` if some of the slice is only in
+    /// memory. Hold it for one call only: it does not count against the file cache's capacity.
     ///
     /// # Errors
-    /// The file cache has closed the file and cannot reopen it.
+    /// Fails if the file cache has closed the file and cannot reopen it.
     pub fn descriptor(&self) -> io::Result<Option<Arc<std::fs::File>>> {
         let end = self.position + self.len as u64;
         if self.file.tail_position().is_some_and(|tail| tail < end) {
@@ -157,7 +158,7 @@ impl LogSlice {
     /// read.
     ///
     /// # Errors
-    /// The file cannot be read or was truncated.
+    /// Fails if the file cannot be read or was truncated.
     pub fn read_at(&self, at: usize, buffer: &mut [u8]) -> io::Result<usize> {
         let len = buffer.len().min(self.len.saturating_sub(at));
         let read = read_full_at(&*self.file, &mut buffer[..len], self.position + at as u64)?;
@@ -171,7 +172,7 @@ impl LogSlice {
     /// Reads the whole slice without checking CRCs, unlike [`LogReader::read`].
     ///
     /// # Errors
-    /// The file cannot be read or was truncated.
+    /// Fails if the file cannot be read or was truncated.
     pub fn read(&self) -> io::Result<Bytes> {
         // Check the page cache first: a failed non-blocking read would still make the kernel read
         // the whole slice, bypassing the queue for disk reads.
@@ -253,7 +254,7 @@ impl LogReader {
     /// always includes the first batch.
     ///
     /// # Errors
-    /// The offset is out of range, or the segment cannot be read.
+    /// Fails if the offset is out of range, or the segment cannot be read.
     pub fn locate(
         &self,
         offset: Offset,
@@ -270,7 +271,7 @@ impl LogReader {
     /// corrupt one. Returns the data and the next offset to read.
     ///
     /// # Errors
-    /// The offset is out of range, or the first batch is unreadable or corrupt.
+    /// Fails if the offset is out of range, or the first batch is unreadable or corrupt.
     pub fn read(
         &self,
         offset: Offset,

@@ -39,7 +39,7 @@ pub enum Compression {
 /// their parsed header.
 ///
 /// # Errors
-/// The batch is invalid, or too large after recompression.
+/// Fails if the batch is invalid, or too large after recompression.
 pub fn admit_client_batch(
     mut batch: BytesMut,
     rules: &ProduceRules,
@@ -54,7 +54,7 @@ pub fn admit_client_batch(
 /// the other batches of the request. A rejected batch is left unchanged.
 ///
 /// # Errors
-/// The batch is invalid, too large after recompression, or exceeds the remaining budget.
+/// Fails if the batch is invalid, too large after recompression, or exceeds the remaining budget.
 pub fn admit_client_batch_in_place(
     batch: &mut BytesMut,
     rules: &ProduceRules,

@@ -40,7 +40,7 @@ impl<'a> OpenBatch<'a> {
     /// Decompresses one whole batch; an uncompressed one is borrowed. The CRC is not checked.
     ///
     /// # Errors
-    /// The records cannot be decompressed, or exceed what a producer may send.
+    /// Fails if the records cannot be decompressed, or exceed what a producer may send.
     pub fn new(header: &BatchHeader, batch: &'a [u8]) -> Result<OpenBatch<'a>, BatchError> {
         let body = batch_body(batch, header)?;
         let records = match header.attributes.codec()? {
@@ -76,12 +76,12 @@ impl<'a> OpenBatch<'a> {
         })
     }
 
-    /// Encodes the batch with the records whose entry in `retained` is true. A `delete_horizon`,
-    /// in milliseconds since 1970, becomes the base timestamp (KIP-534), unless the longer timestamp
+    /// Encodes the batch with the records whose entry in `retained` is true. A `delete_horizon`, in
+    /// milliseconds since 1970, becomes the base timestamp (KIP-534), unless the longer timestamp
     /// deltas would make the batch too large to be opened again.
     ///
     /// # Errors
-    /// A record is malformed, or the codec fails.
+    /// Fails if a record is malformed, or the codec fails.
     pub fn retain(
         &self,
         retained: &[bool],
@@ -172,7 +172,7 @@ pub fn emptied_batch(header: &BatchHeader) -> Vec<u8> {
 /// Clears the transactional flag of a data batch, so that its records no longer depend on a marker.
 ///
 /// # Errors
-/// The batch header is malformed.
+/// Fails if the batch header is malformed.
 pub fn clear_transactional(batch: &mut [u8]) -> Result<(), BatchError> {
     let header = BatchHeader::parse(batch)?;
     put(

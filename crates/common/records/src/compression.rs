@@ -41,7 +41,7 @@ pub(crate) fn max_decompressed_bytes(codec: Codec, size_bytes: usize) -> usize {
 /// Decompresses the records of a batch.
 ///
 /// # Errors
-/// The input is malformed or decompresses to more than `max_bytes`.
+/// Fails if the input is malformed or decompresses to more than `max_bytes`.
 pub fn decompress(codec: Codec, bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, BatchError> {
     // Grow the buffer with the actual output instead of trusting a size declared in the input.
     let mut out = Vec::with_capacity(bytes.len().min(max_bytes));
@@ -76,7 +76,7 @@ thread_local! {
 /// Compresses the records of a batch as Kafka's own producer does.
 ///
 /// # Errors
-/// The codec fails. This is reported as `BatchError::Decompress`.
+/// Fails if the codec fails. This is reported as `BatchError::Decompress`.
 pub fn compress(codec: Codec, bytes: &[u8]) -> Result<Vec<u8>, BatchError> {
     let size_bytes = Some(bytes.len());
     let written = match codec {

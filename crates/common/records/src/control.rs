@@ -24,8 +24,8 @@ pub enum ControlType {
 /// log cleaner.
 ///
 /// # Errors
-/// The header is invalid, or the record of a control batch cannot be decoded or has no control type in
-/// its key.
+/// Fails if the header is invalid, or the record of a control batch cannot be decoded or has no
+/// control type in its key.
 pub fn control_type(batch: &[u8]) -> Result<Option<ControlType>, BatchError> {
     let header = BatchHeader::parse(batch)?;
     if !header.attributes.is_control() || header.record_count == 0 {
@@ -63,8 +63,8 @@ pub struct EndTransaction {
 /// Parses a commit or abort marker. Returns `None` for any other batch.
 ///
 /// # Errors
-/// The header is invalid, the record of a control batch is malformed, or a marker has no coordinator
-/// epoch.
+/// Fails if the header is invalid, the record of a control batch is malformed, or a marker has no
+/// coordinator epoch.
 pub fn end_transaction(batch: &[u8]) -> Result<Option<EndTransaction>, BatchError> {
     let commit = match control_type(batch)? {
         Some(ControlType::Commit) => true,

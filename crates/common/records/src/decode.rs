@@ -33,7 +33,7 @@ pub struct OwnedRecord {
 /// Decodes all records of one complete batch. The CRC is not checked.
 ///
 /// # Errors
-/// The batch or a record is malformed, or the records decompress to more than `max_bytes`.
+/// Fails if the batch or a record is malformed, or the records decompress to more than `max_bytes`.
 pub fn decode_records(batch: &[u8], max_bytes: usize) -> Result<Vec<OwnedRecord>, BatchError> {
     let header = BatchHeader::parse(batch)?;
     let body = batch_body(batch, &header)?;

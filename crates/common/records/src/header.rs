@@ -122,7 +122,7 @@ impl Attributes {
     /// Returns the compression codec.
     ///
     /// # Errors
-    /// The codec id is 5, 6 or 7, which Kafka does not define.
+    /// Fails if the codec id is 5, 6 or 7, which Kafka does not define.
     pub const fn codec(self) -> Result<Codec, BatchError> {
         match self.0 & Self::CODEC {
             0 => Ok(Codec::None),
@@ -231,7 +231,7 @@ impl BatchHeader {
     /// be absent.
     ///
     /// # Errors
-    /// The header is truncated, or its magic, length or offsets are invalid.
+    /// Fails if the header is truncated, or its magic, length or offsets are invalid.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let header = BatchHeader::parse_unchecked_offsets(bytes)?;
         let last_offset = header

@@ -63,7 +63,7 @@ impl<B: Buf> Reader<B> {
     /// Discards the next `len` bytes.
     ///
     /// # Errors
-    /// Fewer bytes remain. Nothing is consumed then.
+    /// Fails if fewer bytes remain. Nothing is consumed then.
     pub fn skip(&mut self, len: usize) -> Result<(), FormatError> {
         self.buf.advance(self.available(len)?);
         Ok(())
@@ -72,7 +72,8 @@ impl<B: Buf> Reader<B> {
     /// Reads the length prefix of a string; `None` means null.
     ///
     /// # Errors
-    /// The prefix is truncated or malformed, or the length exceeds the remaining input or 32,767 bytes.
+    /// Fails if the prefix is truncated or malformed, or the length exceeds the remaining input or
+    /// 32,767 bytes.
     #[inline(always)]
     pub fn string_length(&mut self) -> Result<Option<usize>, FormatError> {
         if !self.flexible {
@@ -88,7 +89,8 @@ impl<B: Buf> Reader<B> {
     /// Reads the length prefix of an array or a bytes field; `None` means null.
     ///
     /// # Errors
-    /// The prefix is truncated or malformed, or the length exceeds the number of remaining bytes.
+    /// Fails if the prefix is truncated or malformed, or the length exceeds the number of remaining
+    /// bytes.
     #[inline(always)]
     pub fn length(&mut self) -> Result<Option<usize>, FormatError> {
         let len = if self.flexible {
@@ -102,7 +104,7 @@ impl<B: Buf> Reader<B> {
     /// Reads the number of tagged fields that end a struct; always 0 in classic versions.
     ///
     /// # Errors
-    /// The varint is truncated or exceeds 32 bits.
+    /// Fails if the varint is truncated or exceeds 32 bits.
     #[inline(always)]
     pub fn tag_count(&mut self) -> Result<u32, FormatError> {
         if self.flexible { self.varint() } else { Ok(0) }
@@ -111,7 +113,7 @@ impl<B: Buf> Reader<B> {
     /// Reads the tag number and the value size of one tagged field.
     ///
     /// # Errors
-    /// A varint is truncated or exceeds 32 bits, or the size exceeds the remaining input.
+    /// Fails if a varint is truncated or exceeds 32 bits, or the size exceeds the remaining input.
     pub fn tag(&mut self) -> Result<(u32, usize), FormatError> {
         let tag = self.varint()?;
         let size = self.varint()?;
@@ -121,7 +123,7 @@ impl<B: Buf> Reader<B> {
     /// Discards the tagged fields that end a struct. It reads nothing in classic versions.
     ///
     /// # Errors
-    /// A field is truncated, or a varint exceeds 32 bits.
+    /// Fails if a field is truncated, or a varint exceeds 32 bits.
     #[inline(always)]
     pub fn skip_tags(&mut self) -> Result<(), FormatError> {
         for _ in 0..self.tag_count()? {
@@ -151,7 +153,7 @@ impl<B: Buf> Reader<B> {
     /// Reads an unsigned varint of at most five bytes.
     ///
     /// # Errors
-    /// The input ends inside the varint, or the value exceeds 32 bits.
+    /// Fails if the input ends inside the varint, or the value exceeds 32 bits.
     #[inline(always)]
     pub fn varint(&mut self) -> Result<u32, FormatError> {
         let mut value = 0;

@@ -84,7 +84,7 @@ pub(crate) fn stream(
 /// millions of them (guarantee `bounded-resources`). The CRC is not checked.
 ///
 /// # Errors
-/// A malformed record or the size limit is reached before a match.
+/// Fails if a malformed record or the size limit is reached before a match.
 pub fn first_record_since(
     batch: &[u8],
     timestamp: i64,

@@ -20,7 +20,8 @@ const NO_TIMESTAMP: i64 = -1;
 pub struct ProduceRules {
     /// `max.message.bytes`: the largest batch, as stored.
     pub max_message_bytes: usize,
-    /// `max.decompressed.message.bytes`: the largest record of a compressed batch, without its length.
+    /// `max.decompressed.message.bytes`: the largest record of a compressed batch, without its
+    /// length.
     pub max_decompressed_message_bytes: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,

@@ -20,7 +20,8 @@ const RECORD_BYTES_MIN: usize = 7;
 /// Validates one batch from a produce request and returns its header.
 ///
 /// # Errors
-/// The batch is corrupt or breaks one of `rules`. The first check that fails determines the error.
+/// Fails if the batch is corrupt or breaks one of `rules`. The first check that fails determines
+/// the error.
 pub fn validate_client_batch(
     batch: &[u8],
     rules: &ProduceRules,

@@ -1,4 +1,5 @@
-//! The calls of a backup round, and their conversions to and from the messages of `proto/peer.proto`.
+//! The calls of a backup round, and their conversions to and from the messages of
+//! `proto/peer.proto`.
 
 use std::fmt::Display;
 

@@ -3,7 +3,8 @@
 //! tail objects that holds its tail.
 //!
 //! # Invariant
-//! The objects from a chain's `first` to its `last` hold every batch of its partition from `base` to `end`.
+//! The objects from a chain's `first` to its `last` hold every batch of its partition from `base`
+//! to `end`.
 
 use std::collections::BTreeMap;
 
@@ -174,27 +175,7 @@ impl Tails {
     ) -> Result<Chain, RemoteError> {
         let remote = remote_log(log);
         let end = log.high_watermark;
-        let is_usable = |chain: &Chain| {
-            chain.leader_epoch == log.leader_epoch
-                && chain.base < chain.end
-                && (self.rounds - chain.round < CHAIN_ROUNDS_MAX || chain.bytes > SHORT_BYTES)
-        };
-        let mut chain = self
-            .chains
-            .get(&log.id)
-            .and_then(|chain| chain.clone().rebase(remote.end))
-            .filter(is_usable)
-            .unwrap_or(Chain {
-                leader_epoch: log.leader_epoch,
-                base: remote.end,
-                end: remote.end,
-                touched: Offset::ZERO,
-                first: self.uploaded,
-                last: self.uploaded,
-                round: self.rounds,
-                bytes: 0,
-                steps: Vec::new(),
-            });
+        let mut chain = self.chain_to_extend(log, remote.end);
         let is_verified = log.remote.is_some_and(|remote| remote.is_verified());
         if !log.is_settled || !is_verified || chain.end > end || may_miss_tombstones(log) {
             return Err(RemoteError::Interrupted("the leader is new".to_owned()));
@@ -240,6 +221,31 @@ impl Tails {
             return Err(has_changed());
         }
         Ok(chain)
+    }
+
+    /// Returns the partition's chain from `base`, the end of its remote log. Starts an empty chain
+    /// if the existing chain is from another leader epoch, or is due to be uploaded again.
+    fn chain_to_extend(&self, log: &LedLog, base: Offset) -> Chain {
+        let is_usable = |chain: &Chain| {
+            chain.leader_epoch == log.leader_epoch
+                && chain.base < chain.end
+                && (self.rounds - chain.round < CHAIN_ROUNDS_MAX || chain.bytes > SHORT_BYTES)
+        };
+        let existing = self
+            .chains
+            .get(&log.id)
+            .and_then(|chain| chain.clone().rebase(base));
+        existing.filter(is_usable).unwrap_or(Chain {
+            leader_epoch: log.leader_epoch,
+            base,
+            end: base,
+            touched: Offset::ZERO,
+            first: self.uploaded,
+            last: self.uploaded,
+            round: self.rounds,
+            bytes: 0,
+            steps: Vec::new(),
+        })
     }
 
     /// Forgets the tail objects that no chain needs. An idle partition must not keep the objects

@@ -63,7 +63,8 @@ mod tests {
 
     use super::{Verdict::*, *};
 
-    /// Each heartbeat is a writer and a version. Writer 1 is a live broker during the first `live` checks.
+    /// Each heartbeat is a writer and a version. Writer 1 is a live broker during the first `live`
+    /// checks.
     fn verdicts(heartbeats: &[(u128, u64)], live: usize) -> Vec<Verdict> {
         let mut state = Heartbeats::default();
         let observe = |(at, &(writer, version))| {

@@ -36,7 +36,7 @@ impl Points {
     /// Returns the point that a restore of the cluster takes by default.
     ///
     /// # Errors
-    /// None of the recent points is complete.
+    /// Fails if none of the recent points is complete.
     pub fn newest_complete(&self) -> Result<PointId, RemoteError> {
         self.recent()
             .find(|point| point.is_complete)

@@ -36,7 +36,7 @@ pub(super) const SKIPPED_EPOCHS: i32 = 1_100_000;
 /// which the restored cluster starts.
 ///
 /// # Errors
-/// The bucket cannot be read, has no such point, or a takeover names too few brokers.
+/// Fails if the bucket cannot be read, has no such point, or a takeover names too few brokers.
 pub async fn prepare_restoration(
     bucket: &Bucket,
     config: &RestoreConfig,

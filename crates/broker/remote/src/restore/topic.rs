@@ -264,7 +264,8 @@ impl OpenTransactions {
     }
 }
 
-/// Returns the producers whose commit was decided at the point, but whose markers were not all written.
+/// Returns the producers whose commit was decided at the point, but whose markers were not all
+/// written.
 pub(super) async fn committing(
     bucket: &Bucket,
     point: &Point,

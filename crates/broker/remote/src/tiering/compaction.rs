@@ -1,4 +1,5 @@
-//! Compacts a remote log: downloads it, filters it by the local cleaner's rules, and uploads what changed.
+//! Compacts a remote log: downloads it, filters it by the local cleaner's rules, and uploads what
+//! changed.
 //!
 //! # Invariant
 //! All replaced segments are swapped in one commit, so no version of the remote log has lost a

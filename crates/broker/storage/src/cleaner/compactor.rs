@@ -48,11 +48,12 @@ impl Compactor {
         self.0.dirty.end
     }
 
-    /// Adds the keys of a batch in the dirty range to the key map. Control batches and aborted batches
-    /// are skipped.
+    /// Adds the keys of a batch in the dirty range to the key map. Control batches and aborted
+    /// batches are skipped.
     ///
     /// # Errors
-    /// The batch's records cannot be decoded. The keys before the malformed record stay in the map.
+    /// Fails if the batch's records cannot be decoded. The keys before the malformed record stay in
+    /// the map.
     pub fn map(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
         self.0.map(header, batch)
     }
@@ -65,7 +66,7 @@ impl Compactor {
     /// If `ends_segment` is true, at least the batch header remains.
     ///
     /// # Errors
-    /// The batch's records cannot be decoded, or what is left of them cannot be encoded.
+    /// Fails if the batch's records cannot be decoded, or what is left of them cannot be encoded.
     pub fn filter<'a>(
         &mut self,
         header: &BatchHeader,

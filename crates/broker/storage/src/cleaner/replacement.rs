@@ -1,7 +1,7 @@
 //! The segment that the cleaner writes in place of one or more adjacent segments.
 //!
-//! Its files have temporary names and are removed at startup. Renaming the log file to `.swap` is
-//! the commit point: `cleaner_swap.rs` has the steps after it.
+//! The new segment's files have temporary names and are removed at startup. Renaming the log file
+//! to `.swap` is the commit point: `cleaner_swap.rs` has the steps after it.
 
 use std::io;
 use std::path::PathBuf;

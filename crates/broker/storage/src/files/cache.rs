@@ -6,9 +6,9 @@
 //! # Invariants
 //! * At most [`Files::open_files_max`] descriptors are open, plus those inside a call (guarantee
 //!   `bounded-resources`).
-//! * A handle always refers to the file that it was opened on. It follows renames of the file and of
-//!   its directories, and never opens another file that has taken the name. This requires that every
-//!   rename and removal goes through the cache.
+//! * A handle always refers to the file that it was opened on. It follows renames of the file and
+//!   of its directories, and never opens another file that has taken the name. This requires that
+//!   every rename and removal goes through the cache.
 //! * A file with unsynced writes is synced before it is evicted, because the kernel may forget a
 //!   write-back error of a closed file. If that sync fails, so does every later sync (guarantee
 //!   `disk-failure-isolation`).

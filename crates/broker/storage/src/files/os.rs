@@ -270,8 +270,8 @@ impl File for OsFile {
             return false;
         };
         let mut pages = vec![0_u8; bytes.div_ceil(page_bytes)];
-        // SAFETY: the kernel chooses an unused address, which nothing dereferences, and `pages` has the
-        // one byte for each page that `mincore` writes.
+        // SAFETY: the kernel chooses an unused address, which nothing dereferences, and `pages` has
+        // the one byte for each page that `mincore` writes.
         let result = unsafe {
             let mapping = libc::mmap(
                 std::ptr::null_mut(),

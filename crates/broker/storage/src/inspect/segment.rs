@@ -83,7 +83,8 @@ impl SegmentScan<'_> {
     /// Returns the header of the next batch, or `None` at the end of the file.
     ///
     /// # Errors
-    /// The file cannot be read, or has no complete batch at this position. The scan stays there.
+    /// Fails if the file cannot be read, or has no complete batch at this position. The scan stays
+    /// there.
     pub fn next_batch(&mut self) -> Result<Option<LocatedBatch>, SegmentError> {
         self.headers.next().map_err(|error| match error {
             ScanError::Io(error)
@@ -101,7 +102,7 @@ impl SegmentScan<'_> {
     /// Passes the bytes after the header of `batch` to `each` in chunks, and computes its CRC.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// Fails if the file cannot be read.
     pub fn read_records(
         &mut self,
         batch: &LocatedBatch,

@@ -67,8 +67,8 @@ impl Journal {
         Ok(due.len() == STEP_TAILS)
     }
 
-    /// Starts the writeback of the segments with the most new data. Unlike a sync, this needs neither
-    /// a metadata update nor a flush of the disk's cache.
+    /// Starts the writeback of the segments with the most new data. Unlike a sync, this needs
+    /// neither a metadata update nor a flush of the disk's cache.
     fn start_writeback(&self) -> bool {
         let mut state = self.state.lock();
         let is_large = |dirty: &&mut DirtySegment| dirty.bytes >= self.config.writeback_bytes;

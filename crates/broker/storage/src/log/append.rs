@@ -267,7 +267,7 @@ impl Log {
     /// Seals the active segment and starts a new one at the log end offset.
     ///
     /// # Errors
-    /// The new segment cannot be created. The old segment stays active.
+    /// Fails if the new segment cannot be created. The old segment stays active.
     pub(super) fn roll(&mut self, now: WallClockMs) -> Result<(), DiskError> {
         let Some(sealed) = self.segments.roll(&self.dir, now)? else {
             return Ok(());
@@ -282,7 +282,7 @@ impl Log {
     /// Rolls the active segment if it is older than `segment.ms`, and returns whether it rolled.
     ///
     /// # Errors
-    /// The new segment cannot be created. The old segment stays active.
+    /// Fails if the new segment cannot be created. The old segment stays active.
     pub fn maybe_roll(&mut self, now: WallClockMs) -> Result<bool, LogError> {
         self.ensure_writable()?;
         // An idle log may never be flushed, so also remove an obsolete `recovery-floor` file here.

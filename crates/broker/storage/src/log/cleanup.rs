@@ -28,7 +28,7 @@ impl Log {
     /// Segments that must wait for a flush are kept for now: see [`Log::has_obsolete_segment`].
     ///
     /// # Errors
-    /// The offset is beyond the log end offset, or the directory cannot be modified.
+    /// Fails if the offset is beyond the log end offset, or the directory cannot be modified.
     pub fn set_log_start_offset(
         &mut self,
         offset: Offset,
@@ -57,8 +57,8 @@ impl Log {
     /// segments below the log start offset. Ages are measured at the earliest bound of `now`.
     ///
     /// # Errors
-    /// The log is not writable, or its files cannot be read or modified. The log start offset may have
-    /// advanced, and some segments may have been deleted.
+    /// Fails if the log is not writable, or its files cannot be read or modified. The log start
+    /// offset may have advanced, and some segments may have been deleted.
     pub fn apply_retention(
         &mut self,
         now: impl Into<TimeBounds>,
@@ -85,8 +85,8 @@ impl Log {
     /// anything. Rolls the active segment if all its records have expired too.
     ///
     /// # Errors
-    /// The log is not writable, a segment's age cannot be read, or the roll fails with an error that is
-    /// not transient.
+    /// Fails if the log is not writable, a segment's age cannot be read, or the roll fails with an
+    /// error that is not transient.
     pub fn expired_offset(
         &mut self,
         TimeBounds { earliest, latest }: TimeBounds,
@@ -143,8 +143,8 @@ impl Log {
                 || expired().is_ok_and(|count| count == with_records))
     }
 
-    /// Returns whether a segment below the log start offset waits for a sync or a snapshot. After the
-    /// next flush, [`Log::set_log_start_offset`] deletes it.
+    /// Returns whether a segment below the log start offset waits for a sync or a snapshot. After
+    /// the next flush, [`Log::set_log_start_offset`] deletes it.
     pub fn has_obsolete_segment(&self) -> bool {
         let oldest = self.segments.sealed().first();
         oldest.is_some_and(|segment| segment.end().offset <= self.start.offset())
@@ -188,7 +188,7 @@ impl Log {
     /// log is not compacted, is damaged, or is still being copied from a compacted leader.
     ///
     /// # Errors
-    /// The log cannot be read or rolled.
+    /// Fails if the log cannot be read or rolled.
     pub fn plan_cleaning(
         &mut self,
         now: impl Into<TimeBounds>,
@@ -237,7 +237,8 @@ impl Log {
     /// Rolls the active segment if it has at least `bytes`, so that the cleaner can compact it.
     ///
     /// # Errors
-    /// The log is not writable, or the new segment cannot be created. The old segment stays active.
+    /// Fails if the log is not writable, or the new segment cannot be created. The old segment
+    /// stays active.
     pub fn roll_for_cleaning(&mut self, bytes: u64, now: WallClockMs) -> Result<(), LogError> {
         self.ensure_writable()?;
         if self.segments.active().segment.size_bytes() >= bytes {
@@ -330,7 +331,7 @@ impl Log {
     /// transaction: the follower's log must then be discarded and copied again.
     ///
     /// # Errors
-    /// The marks cannot be written, and the batches must not be appended.
+    /// Fails if the marks cannot be written. The batches must not be appended then.
     pub fn continue_from(&mut self, source: CleanerMarks) -> Result<bool, DiskError> {
         self.retry_producer_rebuild()?;
         let start = self.start.offset();

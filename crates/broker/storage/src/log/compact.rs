@@ -108,8 +108,8 @@ impl CleaningPlanner {
         }))
     }
 
-    /// Returns the milliseconds until a dirty segment, one that ends above `clean`, is overdue. `None`
-    /// if there is no such segment or no deadline.
+    /// Returns the milliseconds until a dirty segment, one that ends above `clean`, is overdue.
+    /// `None` if there is no such segment or no deadline.
     pub(super) fn ms_until_overdue(
         &self,
         log: LogView<'_>,

@@ -218,8 +218,8 @@ impl Log {
             || (self.can_journal() && self.snapshot_is_due())
     }
 
-    /// Returns whether appends wait for a flush, or soon would because segments roll faster than they
-    /// are synced.
+    /// Returns whether appends wait for a flush, or soon would because segments roll faster than
+    /// they are synced.
     pub fn is_flush_urgent(&self) -> bool {
         self.has_unjournaled_batches() || self.flushed.unsynced().len() > 1
     }
@@ -316,8 +316,8 @@ impl Log {
     /// `acked-means-replicated`).
     ///
     /// # Errors
-    /// The flush failed. Unless the error is transient, the log directory is now offline (guarantee
-    /// `disk-failure-isolation`).
+    /// Fails if the flush failed. Unless the error is transient, the log directory is now offline
+    /// (guarantee `disk-failure-isolation`).
     pub fn on_flushed(&mut self, done: FlushDone) -> Result<(), LogError> {
         if done.generation != self.generation {
             return Ok(done.result?);
@@ -365,7 +365,7 @@ impl Log {
     /// Closes the log cleanly. Syncs all data, so that the next startup has nothing to replay.
     ///
     /// # Errors
-    /// The log cannot be written or synced. The next startup runs recovery.
+    /// Fails if the log cannot be written or synced. The next startup runs recovery.
     pub fn close(mut self) -> Result<(), LogError> {
         self.release_preallocated();
         self.sync_files()?;

@@ -74,7 +74,7 @@ impl Log {
     /// `acked-means-replicated`). If the journal was full, the log now needs a flush.
     ///
     /// # Errors
-    /// The log directory has failed (guarantee `disk-failure-isolation`).
+    /// Fails if the log directory has failed (guarantee `disk-failure-isolation`).
     pub fn on_committed(&mut self, done: &CommitDone) -> Result<(), LogError> {
         if done.generation == self.generation {
             self.flushed

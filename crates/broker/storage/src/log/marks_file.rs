@@ -1,5 +1,5 @@
-//! The writer's changes to a log's compaction marks: after a truncation, and when it replicates from
-//! a compacted leader (ADR 13).
+//! The writer's changes to a log's compaction marks: after a truncation, and when it replicates
+//! from a compacted leader (ADR 13).
 
 use ottla_types::{Offset, WallClockMs};
 

@@ -136,8 +136,8 @@ impl OpenLog {
         self.assemble(recovered, listing, active_file, floor.is_some(), recovery)
     }
 
-    /// Marks the log as damaged if it ends below an offset that was durable, as after the removal of
-    /// its last segment.
+    /// Marks the log as damaged if it ends below an offset that was durable, as after the removal
+    /// of its last segment.
     fn check_end(&self, recovered: &mut Recovered, listing: &Listing) -> Result<(), LogError> {
         // A clean shutdown leaves a producer snapshot at the log end offset, so the snapshot shows
         // where the log ended even without a checkpoint.
@@ -322,7 +322,8 @@ impl OpenLog {
         Ok((log, recovery))
     }
 
-    /// Reconciles the checkpointed offsets with the recovered segments. Returns the log start offset.
+    /// Reconciles the checkpointed offsets with the recovered segments. Returns the log start
+    /// offset.
     fn reconcile_offsets(
         &self,
         recovered: &mut Recovered,

@@ -1,5 +1,5 @@
-//! Checks batches before an append, and assigns their offsets on the leader. Nothing here changes the
-//! log.
+//! Checks batches before an append, and assigns their offsets on the leader. Nothing here changes
+//! the log.
 
 use bytes::{Bytes, BytesMut};
 

@@ -338,8 +338,8 @@ impl ProducerState {
         }
     }
 
-    /// Takes a producer snapshot even if there is one at the log end offset. Writing a snapshot also
-    /// brings the `.txnindex` files up to date.
+    /// Takes a producer snapshot even if there is one at the log end offset. Writing a snapshot
+    /// also brings the `.txnindex` files up to date.
     pub(super) fn queue_snapshot(&mut self, segments: &Segments) {
         if !self.needs_handover(segments) {
             self.queue_snapshot_at(segments.end_offset());

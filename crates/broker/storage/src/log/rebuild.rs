@@ -247,7 +247,8 @@ impl<'a> Rebuild<'a> {
         Ok(())
     }
 
-    /// Applies a stored batch to the producer state. Returns the transaction that it aborts, if any.
+    /// Applies a stored batch to the producer state. Returns the transaction that it aborts, if
+    /// any.
     fn replay(
         &mut self,
         segment: &Segment,

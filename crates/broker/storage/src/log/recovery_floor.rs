@@ -19,8 +19,8 @@ pub(super) struct RecoveryFloor {
 }
 
 impl RecoveryFloor {
-    /// Returns the state for a log that is being opened. The next checkpoint that this process starts
-    /// supersedes an existing file.
+    /// Returns the state for a log that is being opened. The next checkpoint that this process
+    /// starts supersedes an existing file.
     pub(super) fn new(state: &DirState, exists: bool) -> RecoveryFloor {
         RecoveryFloor {
             serial: exists.then(|| state.checkpoints_begun()),

@@ -122,7 +122,8 @@ impl DeletedSegment {
     /// Permanently removes the segment's files.
     ///
     /// # Errors
-    /// The directory cannot be modified. The call can be repeated, and startup removes the files too.
+    /// Fails if the directory cannot be modified. The call can be repeated, and startup removes the
+    /// files too.
     pub fn remove(&self) -> Result<(), DiskError> {
         for suffix in SUFFIXES {
             let path = self.path(suffix);

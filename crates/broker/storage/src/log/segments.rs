@@ -211,7 +211,7 @@ impl Segments {
     /// `None` if the active segment is empty and stays. The caller syncs the directory.
     ///
     /// # Errors
-    /// The new segment cannot be created. The old segment stays active.
+    /// Fails if the new segment cannot be created. The old segment stays active.
     pub(super) fn roll(
         &mut self,
         dir: &PartitionDir,
@@ -379,7 +379,7 @@ impl Segments {
     /// active segment at `end`.
     ///
     /// # Errors
-    /// The log may be detached until a retry succeeds.
+    /// After an error, the log may be detached until a retry succeeds.
     pub(super) fn quarantine_from(
         &mut self,
         dir: &PartitionDir,

@@ -2,8 +2,8 @@
 //! written to the file at once (ADR 68).
 //!
 //! # Invariant
-//! A batch in memory counts for no acknowledgement until the journal or a flush has made it durable.
-//! Killing the process then loses no more than a power loss would.
+//! A batch in memory counts for no acknowledgement until the journal or a flush has made it
+//! durable. Killing the process then loses no more than a power loss would.
 
 use std::io::IoSlice;
 
@@ -60,7 +60,7 @@ impl Log {
     /// [`Log::written_offset`] reaches the log end offset.
     ///
     /// # Errors
-    /// The log directory has failed (guarantee `disk-failure-isolation`).
+    /// Fails if the log directory has failed (guarantee `disk-failure-isolation`).
     pub fn write_unflushed(&mut self) -> Result<(), LogError> {
         if self.written_offset() < self.log_end_offset() {
             self.segments.active().write_tail()?;

@@ -26,9 +26,9 @@ impl Log {
     ///
     /// # Errors
     /// After [`DiskError::NoSpace`] the log is unchanged or [detached](Log::is_detached). After
-    /// [`LogError::Corrupt`] it may have been truncated, and [`Log::damage`] reports the corruption.
-    /// An I/O error, or a lack of space to shorten a file, takes the log
-    /// directory offline. After [`DiskError::TooManyFiles`] the log may have been truncated; see
+    /// [`LogError::Corrupt`] it may have been truncated, and [`Log::damage`] reports the
+    /// corruption. An I/O error, or a lack of space to shorten a file, takes the log directory
+    /// offline. After [`DiskError::TooManyFiles`] the log may have been truncated; see
     /// [`Log::ensure_producer_state`].
     ///
     /// [`DiskError::NoSpace`]: crate::DiskError::NoSpace

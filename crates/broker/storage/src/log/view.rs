@@ -32,8 +32,8 @@ impl LogView<'_> {
         self.shared.cleaner.load().marks
     }
 
-    /// Calls `visit` for every batch from offset `from` on. Its last argument is the start offset of
-    /// the batch, or of the compaction gap before it.
+    /// Calls `visit` for every batch from offset `from` on. Its last argument is the start offset
+    /// of the batch, or of the compaction gap before it.
     pub(super) fn for_each_batch(
         &self,
         from: Offset,

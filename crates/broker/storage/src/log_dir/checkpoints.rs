@@ -6,8 +6,9 @@
 //!   (guarantee `monotonic-offsets`).
 //! * A recreated partition never inherits the checkpoint entries of a deleted one (guarantee
 //!   `epoch-fencing`).
-//! * The files are written from a copy of the entries, so a sync that hangs blocks only other writers
-//!   of these files (guarantee `disk-failure-isolation`). Lock [`OnDisk`] before [`Checkpoints`].
+//! * The files are written from a copy of the entries, so a sync that hangs blocks only other
+//!   writers of these files (guarantee `disk-failure-isolation`). Lock [`OnDisk`] before
+//!   [`Checkpoints`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -248,7 +249,7 @@ impl LogDir {
     /// truncations. Each recovery point is capped at the log's current flushed offset.
     ///
     /// # Errors
-    /// The directory cannot be written. Files that were not replaced remain valid.
+    /// Fails if the directory cannot be written. Files that were not replaced remain valid.
     pub fn write_checkpoints(&self, marks: &[PartitionMarks]) -> Result<(), LogDirError> {
         let mut on_disk = self.checkpoints_on_disk.lock();
         let mut checkpoints = self.checkpoints.lock();
@@ -285,7 +286,7 @@ impl LogDir {
     /// the checkpoint.
     ///
     /// # Errors
-    /// The directory cannot be written. The previous checkpoint remains valid.
+    /// Fails if the directory cannot be written. The previous checkpoint remains valid.
     pub fn write_log_starts(&self) -> Result<(), DiskError> {
         self.state.ensure_online()?;
         self.state.sync_start_files()?;

@@ -80,8 +80,8 @@ impl LogCopy {
     /// Durably creates the directory, in place of any that an earlier process left.
     ///
     /// # Errors
-    /// The target is offline, or the directory cannot be replaced or synced. The next call starts
-    /// again.
+    /// Fails if the target is offline, or the directory cannot be replaced or synced. The next call
+    /// starts again.
     pub fn create(&mut self) -> Result<(), DiskError> {
         if !self.is_created {
             self.discard()?;
@@ -96,8 +96,8 @@ impl LogCopy {
     /// Removes the copy. A later step starts again.
     ///
     /// # Errors
-    /// The target is offline, or the directory cannot be removed. The copy's progress is forgotten
-    /// anyway, but some of its files may remain.
+    /// Fails if the target is offline, or the directory cannot be removed. The copy's progress is
+    /// forgotten anyway, but some of its files may remain.
     pub fn discard(&mut self) -> Result<(), DiskError> {
         self.forget();
         self.target.ensure_online()?;
@@ -149,7 +149,8 @@ impl LogCopy {
     /// whether the copy has reached the log's end and is synced.
     ///
     /// # Errors
-    /// A disk failed or is full, or the log changed during a read. The step can be repeated.
+    /// Fails if a disk failed or is full, or the log changed during a read. The step can be
+    /// repeated.
     pub fn step(&mut self, log: &LogReader, bytes_max: u64) -> Result<(u64, bool), DiskError> {
         let log = log.shared();
         let (mut bytes, is_complete) = self.copy_segments(log, bytes_max)?;

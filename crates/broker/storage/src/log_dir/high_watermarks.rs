@@ -1,5 +1,6 @@
-//! Saves the high watermarks that have moved since the last checkpoint, with one write and one sync.
-//! After a crash they show whether the records that a new leader lacks were committed (ADR 63).
+//! Saves the high watermarks that have moved since the last checkpoint, with one write and one
+//! sync. After a crash they show whether the records that a new leader lacks were committed (ADR
+//! 63).
 //!
 //! Two files are overwritten alternately, so that a torn write leaves the other file intact. Each
 //! file holds a list of entries, padded with zeros to a whole page. An entry is a topic id (16
@@ -84,7 +85,7 @@ impl LogDir {
     /// Makes these high watermarks durable, if the feature level allows it. Blocks.
     ///
     /// # Errors
-    /// The file cannot be written. The next call saves these offsets too.
+    /// Fails if the file cannot be written. The next call saves these offsets too.
     pub fn save_high_watermarks(&self, moved: Vec<(PartitionId, Offset)>) -> Result<(), DiskError> {
         let state = &self.state;
         let mut next_file = self.high_watermarks.next_file.lock();

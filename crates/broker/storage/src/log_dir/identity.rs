@@ -35,8 +35,8 @@ impl LogDir {
     /// Permanently binds the directory to a cluster id and to the controller quorum's formation id.
     ///
     /// # Errors
-    /// The directory is bound to different ids (guarantee `unique-node-identity`), or cannot be
-    /// written.
+    /// Fails if the directory is bound to different ids (guarantee `unique-node-identity`), or
+    /// cannot be written.
     pub fn set_cluster(&self, cluster_id: &str, formation_id: Uuid) -> Result<(), LogDirError> {
         let mut meta = self.meta.lock();
         match &meta.cluster_id {
@@ -68,7 +68,7 @@ impl LogDir {
     /// checkpoint all logs first.
     ///
     /// # Errors
-    /// A log is still open or failed to open, or the directory cannot be written.
+    /// Fails if a log is still open or failed to open, or the directory cannot be written.
     pub fn mark_clean_shutdown(
         &self,
         broker_epoch: Option<BrokerEpoch>,
@@ -104,8 +104,8 @@ impl LogDir {
     /// (guarantee `leader-completeness`).
     ///
     /// # Errors
-    /// The directory cannot be written. It then holds this boot id or the previous one, and the call
-    /// can be repeated.
+    /// Fails if the directory cannot be written. It then holds this boot id or the previous one,
+    /// and the call can be repeated.
     pub fn confirm_boot(&self) -> Result<(), LogDirError> {
         self.checkpoints.lock().written_before.clear();
         if !self.boot_recorded.load(Ordering::SeqCst) {

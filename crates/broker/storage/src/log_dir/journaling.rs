@@ -14,7 +14,8 @@ use crate::log::{Commit, CommitDone};
 use crate::names;
 
 impl LogDir {
-    /// Enables the journal. Call it before opening a log. An existing journal is replayed either way.
+    /// Enables the journal. Call it before opening a log. An existing journal is replayed either
+    /// way.
     pub fn enable_journal(&mut self, config: JournalConfig) {
         let config = config.fitted_to(self.volume_bytes());
         self.journal = Arc::new(Journal::new(Arc::clone(&self.state), config));
@@ -54,7 +55,7 @@ impl LogDir {
     /// after log recovery, at least once per second, from one thread at a time.
     ///
     /// # Errors
-    /// A file cannot be written or synced. A transient error can be retried.
+    /// Fails if a file cannot be written or synced. A transient error can be retried.
     pub fn maintain_journal(&self, now: MonotonicMs) -> Result<bool, DiskError> {
         self.state.ensure_online()?;
         self.journal.end_replay();

@@ -29,7 +29,7 @@ impl LogDir {
     /// recorded.
     ///
     /// # Errors
-    /// The directory cannot be written, and keeps its level.
+    /// Fails if the directory cannot be written. It then keeps its feature level.
     pub fn raise_level(&self, level: Level) -> Result<(), DiskError> {
         let _one_writer = self.meta.lock();
         if level > self.level() {
@@ -54,7 +54,7 @@ impl LogDir {
 /// nothing, and leaves missing and damaged files to recovery.
 ///
 /// # Errors
-/// A file needs another version of Ottla.
+/// Fails if a file needs another version of Ottla.
 pub fn check_formats(files: &dyn Files, dir: &Path, supported: Levels) -> Result<(), ForeignFile> {
     check_files(files, dir, supported, 1)
 }

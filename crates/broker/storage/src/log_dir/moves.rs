@@ -38,8 +38,8 @@ impl LogDir {
     /// renaming an earlier copy with that name. Call [`LogDir::set_moving_in`] first.
     ///
     /// # Errors
-    /// This log directory is offline, or the copy's directory cannot be replaced or synced. The next
-    /// call starts again.
+    /// Fails if this log directory is offline, or the copy's directory cannot be replaced or
+    /// synced. The next call starts again.
     pub fn create_copy(&self, copy: &mut LogCopy) -> Result<(), DiskError> {
         let _changing = self.set_aside_state.changing.lock();
         copy.create()
@@ -48,7 +48,7 @@ impl LogDir {
     /// Lists the copies that an earlier process began. A long topic name is returned truncated.
     ///
     /// # Errors
-    /// The log directory cannot be listed.
+    /// Fails if the log directory cannot be listed.
     pub fn list_copies(&self) -> Result<Vec<(String, PartitionId)>, DiskError> {
         let entries = self.subdirectories()?;
         let copies = entries
@@ -189,8 +189,8 @@ impl LogDir {
     /// partition's name there. Call it at startup, before opening any log.
     ///
     /// # Errors
-    /// Either directory cannot be read or synced, or a source cannot be deleted. The remaining
-    /// partitions then stay in both directories.
+    /// Fails if either directory cannot be read or synced, or a source cannot be deleted. The
+    /// remaining partitions then stay in both directories.
     pub fn finish_moves_to(&self, other: &LogDir) -> Result<(), LogDirError> {
         for name in self
             .subdirectories()?

@@ -3,7 +3,8 @@
 //! directory that a crash kept from being created (ADR 63).
 //!
 //! # Invariant
-//! From before its first append until its deletion, a log has a marker or is in `ottla-written-logs`.
+//! From before its first append until its deletion, a log has a marker or is in
+//! `ottla-written-logs`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -33,7 +33,7 @@ impl DirOwner {
     /// Reads the owner of `dir`; `None` if there is no `meta.properties`. Writes nothing.
     ///
     /// # Errors
-    /// The file is malformed, or the directory cannot be read.
+    /// Fails if the file is malformed, or the directory cannot be read.
     pub fn read(files: &dyn Files, dir: &Path) -> Result<Option<DirOwner>, LogDirError> {
         let path = dir.join(meta::META);
         let bytes = read_small_file(files, &path, SMALL_BYTES_MAX);
@@ -55,8 +55,8 @@ impl DirOwner {
     /// missing.
     ///
     /// # Errors
-    /// The directory cannot be created or written. The file is replaced atomically, so it is never left
-    /// incomplete.
+    /// Fails if the directory cannot be created or written. The file is replaced atomically, so it
+    /// is never left incomplete.
     pub fn write(
         files: Arc<dyn Files>,
         dir: &Path,

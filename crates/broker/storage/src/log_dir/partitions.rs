@@ -36,7 +36,7 @@ impl LogDir {
     /// readable topic id, are logged and skipped.
     ///
     /// # Errors
-    /// The directory cannot be listed, or file descriptors ran out.
+    /// Fails if the directory cannot be listed, or file descriptors ran out.
     pub fn list_partitions(&self) -> Result<Vec<(String, PartitionId)>, LogDirError> {
         Ok(self.find_partitions()?.partitions)
     }
@@ -93,8 +93,9 @@ impl LogDir {
     /// at startup, before opening any log. The partitions in `listed` are known to be complete.
     ///
     /// # Errors
-    /// The log directory cannot be listed, listing a partition fails with a transient error, or a
-    /// deletion fails with a permanent one. Directories that were marked before stay marked.
+    /// Fails if the log directory cannot be listed, listing a partition fails with a transient
+    /// error, or a deletion fails with a permanent one. Directories that were marked before stay
+    /// marked.
     pub fn delete_half_created(
         &self,
         listed: &[(String, PartitionId)],
@@ -149,7 +150,8 @@ impl LogDir {
     /// Opens a partition's log, creating or recovering it as needed.
     ///
     /// # Errors
-    /// The directory belongs to another topic with the same name, or cannot be read or written.
+    /// Fails if the directory belongs to another topic with the same name, or cannot be read or
+    /// written.
     pub fn open_log(
         &self,
         topic: &str,
@@ -324,7 +326,7 @@ impl LogDir {
     /// which also makes the rename durable.
     ///
     /// # Errors
-    /// The directory cannot be changed.
+    /// Fails if the directory cannot be changed.
     pub(crate) fn delete_partition(
         &self,
         topic: &str,
@@ -375,7 +377,7 @@ impl LogDir {
     /// retry, because another topic of the same name is inspecting the directory.
     ///
     /// # Errors
-    /// The directory cannot be changed. A transient error can be retried.
+    /// Fails if the directory cannot be changed. A transient error can be retried.
     pub fn dispose(
         &self,
         topic: &str,
@@ -428,7 +430,7 @@ impl LogDir {
     /// (guarantee `epoch-fencing`).
     ///
     /// # Errors
-    /// Another topic has reserved the name, or the directory cannot be modified.
+    /// Fails if another topic has reserved the name, or the directory cannot be modified.
     pub fn mark_as_stray(&self, topic: &str, id: PartitionId) -> Result<(), LogError> {
         if !names::is_topic_name(topic) {
             return Err(LogError::TopicName(topic.chars().take(256).collect()));
@@ -468,8 +470,8 @@ impl LogDir {
     /// Removes the directories of deleted partitions and returns their number. May block for long.
     ///
     /// # Errors
-    /// The log directory is offline, or cannot be listed, synced or modified. What remains is still
-    /// marked as deleted, for a later call.
+    /// Fails if the log directory is offline, or cannot be listed, synced or modified. What remains
+    /// is still marked as deleted, for a later call.
     pub fn purge_deleted(&self) -> Result<usize, LogDirError> {
         self.state.ensure_online()?;
         let entries =

@@ -19,7 +19,7 @@ impl LogDir {
     /// Durably records the epoch of a registration.
     ///
     /// # Errors
-    /// The directory cannot be written; it then holds this epoch or the previous one.
+    /// Fails if the directory cannot be written; it then holds this epoch or the previous one.
     pub fn record_registration(&self, epoch: BrokerEpoch) -> Result<(), DiskError> {
         write(&self.state, epoch)
     }
@@ -28,8 +28,8 @@ impl LogDir {
     /// open the directory.
     ///
     /// # Errors
-    /// The registration file cannot be read or replaced. The directory is then either marked or
-    /// unchanged.
+    /// Fails if the registration file cannot be read or replaced. The directory is then either
+    /// marked or unchanged.
     pub fn mark_as_copy(files: Arc<dyn Files>, path: &Path) -> Result<(), DiskError> {
         let state = DirState::new(files, path.to_owned());
         read(&state)?.map_or(Ok(()), |_| write(&state, BrokerEpoch::ZERO))

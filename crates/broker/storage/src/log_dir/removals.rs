@@ -44,8 +44,8 @@ impl LogDir {
     /// `removal`.
     ///
     /// # Errors
-    /// The partition's directory cannot be read or written. It then holds this record or the previous
-    /// one.
+    /// Fails if the partition's directory cannot be read or written. It then holds this record or
+    /// the previous one.
     pub fn record_readded(
         &self,
         topic: &str,

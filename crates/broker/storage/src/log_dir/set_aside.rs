@@ -204,8 +204,8 @@ impl LogDir {
     /// Skips directories that do not exist, and soft-deleted logs that another thread is changing.
     ///
     /// # Errors
-    /// The log directory is offline, or cannot be listed or modified. Some of the directories may
-    /// have been renamed, and the call can be repeated.
+    /// Fails if the log directory is offline, or cannot be listed or modified. Some of the
+    /// directories may have been renamed, and the call can be repeated.
     pub fn delete_parked(&self, ids: &[Parked]) -> Result<(), DiskError> {
         let state = &self.state;
         state.ensure_online()?;
@@ -313,7 +313,8 @@ impl LogDir {
     fn detach_from_journal(&self, dir: &Path) -> Result<(), DiskError> {
         let markers = self.journal.replay(dir)?;
         for base_offset in markers.iter().flat_map(JournalMarker::sealed) {
-            // Without this file, opening the log rebuilds both indexes.
+            // Remove the time index, which a power loss may have torn. Opening the log then
+            // rebuilds both indexes.
             let index = names::segment_file(base_offset, names::TIME_INDEX);
             self.state.remove_file(&dir.join(index))?;
         }

@@ -71,7 +71,8 @@ impl LogDir {
     /// Copies `tail` to a stray of this kind, and returns the name of its directory. Blocks.
     ///
     /// # Errors
-    /// The records cannot be read, or the copy would leave less than `free_bytes_min` on the disk.
+    /// Fails if the records cannot be read, or the copy would leave less than `free_bytes_min` on
+    /// the disk.
     pub fn set_aside(
         &self,
         tail: &LogTail,

@@ -2,8 +2,8 @@
 //! `partition.metadata`, and they are opened at their first append (ADR 43).
 //!
 //! # Invariants
-//! * A log counts as unwritten only if opening it would yield an empty, undamaged log at offset 0. A
-//!   log that lost files is thus detected exactly as if every log were opened (guarantee
+//! * A log counts as unwritten only if opening it would yield an empty, undamaged log at offset 0.
+//!   A log that lost files is thus detected exactly as if every log were opened (guarantee
 //!   `corruption-detected`).
 //! * The directory and its topic id are durable before the log's first record is.
 
@@ -39,7 +39,8 @@ impl LogDir {
     /// unwritten, and so need not be opened yet.
     ///
     /// # Errors
-    /// As for [`LogDir::open_log`].
+    /// Fails if the directory belongs to another topic with the same name, or cannot be read or
+    /// written.
     pub fn create_log(&self, topic: &str, id: PartitionId) -> Result<bool, LogError> {
         let (key, reservation) = self.reserve(topic, id)?;
         let dir = self.partition_path(topic, id.partition);
@@ -101,9 +102,9 @@ impl LogDir {
         state.check_write("write", &path, write_bytes_at(&*file, &bytes, 0))
     }
 
-    /// Makes the result of [`LogDir::write_topic_id`] durable, with three syncs at the same time, and
-    /// gives the file its final name. If a power loss undoes that rename, [`LogDir::read_metadata`]
-    /// repeats it.
+    /// Makes the result of [`LogDir::write_topic_id`] durable, with three syncs at the same time,
+    /// and gives the file its final name. If a power loss undoes that rename,
+    /// [`LogDir::read_metadata`] repeats it.
     pub(super) fn commit_topic_id(&self, dir: &Path) -> Result<(), DiskError> {
         let state = &self.state;
         let from = dir.join(NEW_METADATA);

@@ -88,7 +88,8 @@ impl Forgotten {
         }
     }
 
-    /// Returns whether the batch's producer may have been forgotten in the batch's epoch or a later one.
+    /// Returns whether the batch's producer may have been forgotten in the batch's epoch or a later
+    /// one.
     pub(crate) fn covers_epoch_of(&self, header: &BatchHeader) -> bool {
         self.ranges().any(|range| {
             range.contains(header.producer_id) && range.epoch >= Some(header.producer_epoch)

@@ -60,8 +60,8 @@ impl UnstableTransactions {
         self.open.keys().next().copied().map(Offset::saturating)
     }
 
-    /// Forgets the transactions whose marker is below `high_watermark`, and returns the first offset
-    /// of the oldest remaining one.
+    /// Forgets the transactions whose marker is below `high_watermark`, and returns the first
+    /// offset of the oldest remaining one.
     pub(crate) fn advance(&mut self, high_watermark: Offset) -> Option<Offset> {
         while let Some(oldest) = self.completed.front() {
             if oldest.marker_offset >= high_watermark.get() {

@@ -9,13 +9,15 @@ use crate::aborted::AbortedTransaction;
 use crate::error::ReadError;
 
 impl LogReader {
-    /// Returns a number that changes whenever the log is truncated or forgets an aborted transaction.
+    /// Returns a number that changes whenever the log is truncated or forgets an aborted
+    /// transaction.
     pub fn aborted_version(&self) -> u64 {
         self.shared.aborted.version()
     }
 
-    /// Returns the aborted transactions that overlap `offsets`, in marker order. Take `version` from
-    /// [`LogReader::aborted_version`] together with the last stable offset, before reading records.
+    /// Returns the aborted transactions that overlap `offsets`, in marker order. Take `version`
+    /// from [`LogReader::aborted_version`] together with the last stable offset, before reading
+    /// records.
     ///
     /// # Errors
     /// [`ReadError::Truncated`] if the version has changed. The records must not be served, because

@@ -117,7 +117,7 @@ impl LogScrub {
     /// the scrub is complete or has found corruption: see [`damage`](Self::damage).
     ///
     /// # Errors
-    /// A file cannot be opened, or a read fails with something other than a media error.
+    /// Fails if a file cannot be opened, or a read fails with something other than a media error.
     pub fn step(&mut self, buffer: &mut [u8]) -> Result<Option<usize>, io::Error> {
         loop {
             self.damage = self.damage.or_else(|| self.reader.damage());

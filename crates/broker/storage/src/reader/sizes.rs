@@ -18,8 +18,8 @@ impl LogReader {
     /// Returns the size of the batches from the one that contains `offset` on. May read the disk.
     ///
     /// # Errors
-    /// The segment that contains `offset` is corrupt or cannot be read, or truncations kept
-    /// invalidating the read.
+    /// Fails if the segment that contains `offset` is corrupt or cannot be read, or truncations
+    /// kept invalidating the read.
     pub fn bytes_from(&self, offset: Offset) -> Result<u64, ReadError> {
         self.with_retries(offset, |snapshot| {
             let later = &snapshot.segments[snapshot.index_of(offset)..];

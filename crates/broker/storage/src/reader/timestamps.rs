@@ -29,7 +29,8 @@ impl LogReader {
     /// consumers, or `None` if there is none. Reads only batch headers.
     ///
     /// # Errors
-    /// A batch header is corrupt or cannot be read, or truncations kept invalidating the read.
+    /// Fails if a batch header is corrupt or cannot be read, or truncations kept invalidating the
+    /// read.
     pub fn timestamp_at(&self, offset: Offset, upper: Offset) -> Result<Option<i64>, ReadError> {
         self.with_retries(offset, |snapshot| {
             let mut skipped = 0;
@@ -56,8 +57,8 @@ impl LogReader {
     /// Returns the first record below offset `upper` whose timestamp is at least `timestamp`.
     ///
     /// # Errors
-    /// A batch that the search needs is corrupt or cannot be read, or truncations kept invalidating the
-    /// search.
+    /// Fails if a batch that the search needs is corrupt or cannot be read, or truncations kept
+    /// invalidating the search.
     pub fn offset_for_timestamp(
         &self,
         timestamp: i64,
@@ -78,8 +79,8 @@ impl LogReader {
     /// Returns the first record with the largest timestamp below offset `upper` (KIP-734).
     ///
     /// # Errors
-    /// A batch that the search needs is corrupt or cannot be read, or truncations kept invalidating the
-    /// search.
+    /// Fails if a batch that the search needs is corrupt or cannot be read, or truncations kept
+    /// invalidating the search.
     pub fn max_timestamp(&self, upper: Offset) -> Result<Option<Timestamped>, ReadError> {
         let start = self.log_start_offset();
         self.with_retries(start, |snapshot| {

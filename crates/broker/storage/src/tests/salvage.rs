@@ -44,7 +44,8 @@ fn set_aside_as(rig: &TestLog, kind: StrayKind, free_bytes_min: u64) -> Result<(
         .try_for_each(|file| rig.dir.set_aside_lost(&log, file, kind, free_bytes_min))
 }
 
-/// Imports each stray that lists records, checks that it serves them, and returns all their batches.
+/// Imports each stray that lists records, checks that it serves them, and returns all their
+/// batches.
 fn import_all(rig: &TestLog) -> Vec<Bytes> {
     let mut strays = rig.dir.list_strays().unwrap();
     strays.retain(|stray| stray.log_start_offset < stray.log_end_offset);

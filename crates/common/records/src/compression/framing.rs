@@ -49,7 +49,7 @@ impl FramingError {
 /// batch must be recompressed.
 ///
 /// # Errors
-/// The framing is invalid, and the batch must be rejected.
+/// Fails if the framing is invalid. The batch must then be rejected.
 pub(crate) fn is_portable(codec: Codec, body: &[u8]) -> Result<bool, FramingError> {
     match codec {
         // Only the decoder can find the end of a gzip member: see `Decoded::is_single_stream`.

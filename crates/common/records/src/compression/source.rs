@@ -1,6 +1,7 @@
 //! The decompressed records of a batch as a stream.
 //!
-//! The decoders are liblz4, libzstd and a port of zlib, so they reject what consumers' decoders reject.
+//! The decoders are liblz4, libzstd and a port of zlib, so they reject what consumers' decoders
+//! reject.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Read};

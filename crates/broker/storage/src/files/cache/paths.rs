@@ -1,8 +1,8 @@
 //! The current path of every handle of the file cache.
 //!
-//! A call to the file system and the update of the table are atomic for the paths involved: calls on
-//! the same path, or on a directory above it, wait for each other. No mutex is held during a call, so
-//! removing a large file does not delay other files.
+//! A call to the file system and the update of the table are atomic for the paths involved: calls
+//! on the same path, or on a directory above it, wait for each other. No mutex is held during a
+//! call, so removing a large file does not delay other files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -105,7 +105,7 @@ impl LogDir {
     /// another thread is restoring or deleting it.
     ///
     /// # Errors
-    /// The log directory cannot be changed. The call can be repeated.
+    /// Fails if the log directory cannot be changed. The call can be repeated.
     pub fn keep_soft_deleted_as_stray(&self, id: PartitionId) -> Result<(), DiskError> {
         self.state.ensure_online()?;
         let claim = self.claim_set_aside(&[Parked::SoftDeleted(id)])?;

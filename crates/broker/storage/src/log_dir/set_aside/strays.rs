@@ -90,7 +90,7 @@ impl LogDir {
     /// Counts the strays on disk, which an operator may have moved by hand.
     ///
     /// # Errors
-    /// The log directory cannot be listed. The previous count then stays.
+    /// Fails if the log directory cannot be listed. The previous count then stays.
     pub fn recount_strays(&self) -> Result<usize, DiskError> {
         let _changing = self.set_aside_state.changing.lock();
         Ok(self.find_strays()?.len())
@@ -99,8 +99,8 @@ impl LogDir {
     /// Describes every stray, sorted by name. Reads the tail of each and changes nothing.
     ///
     /// # Errors
-    /// The log directory cannot be listed. A stray that cannot be read is returned with its `error`
-    /// set.
+    /// Fails if the log directory cannot be listed. A stray that cannot be read is returned with
+    /// its `error` set.
     pub fn list_strays(&self) -> Result<Vec<Stray>, DiskError> {
         let found = {
             let _changing = self.set_aside_state.changing.lock();
@@ -142,8 +142,8 @@ impl LogDir {
     /// Does nothing if the stray does not exist, as on a follower or after a completed import.
     ///
     /// # Errors
-    /// Another topic has the directory name, or the disk fails. The log must not be opened then,
-    /// because that would create an empty one.
+    /// Fails if another topic has the directory name, or the disk fails. The log must not be opened
+    /// then, because that would create an empty log.
     pub fn import_stray(
         &self,
         stray_id: Uuid,
