@@ -168,7 +168,7 @@ def test_a_cluster_on_cloned_disks_does_not_take_the_bucket_from_the_original(ri
     topic.settle()
     copy.cluster.start()
     topic.at(copy).fill(2500, "copy")
-    until("the copy to notice", lambda: "has the same claim" in copy.cluster.logs())
+    until("the copy to notice", lambda: "has the same ownership record" in copy.cluster.logs())
     assert copy.cli.attempt("cluster health").code != 0
     rig.next_point(6)
     site.cli.run("cluster health --wait 1m")

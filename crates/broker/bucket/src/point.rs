@@ -13,26 +13,30 @@ use crate::{
     store::BucketError,
 };
 
-/// A state to which the cluster can be restored: its metadata, and where each partition's records are.
+/// A state to which the cluster can be restored: its metadata, and where each partition's records
+/// are.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Point {
     pub id: PointId,
     /// The metadata, without its remote logs.
     pub image: Image,
-    /// A partition that is in none of them is empty.
+    /// The partitions' records, grouped by the broker that led them. A partition that is in no part
+    /// is empty.
     pub parts: Vec<Part>,
-    /// The partitions that are as of an earlier point.
+    /// The partitions that could not be backed up in this round, and keep their state from an
+    /// earlier restore point.
     pub missing: Vec<PartitionId>,
-    /// The topics that must erase records sooner than points expire.
+    /// The topics whose retention or compaction lag requires records to be erased sooner than
+    /// restore points expire.
     pub erasure_conflicts: Vec<String>,
 }
 
-/// The partitions that one broker led.
+/// The part of a restore point that one broker uploaded: the partitions that it led.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Part {
-    /// Oldest first.
+    /// The tail objects, oldest first, which hold the records after each partition's remote log.
     pub tails: Vec<DataRef>,
     pub partitions: Vec<PartitionPoint>,
 }
@@ -47,7 +51,7 @@ pub struct PartitionPoint {
     pub end: Offset,
     /// Compaction may have removed records below this offset.
     pub touched: Offset,
-    /// The position in [`Part::tails`] from which the chunks of this partition count.
+    /// The index in [`Part::tails`] of the first object whose chunks are valid for this partition.
     pub first_tail: usize,
 }
 
@@ -77,7 +81,8 @@ impl Bucket {
     /// Downloads a restore point, without the records to which it refers.
     ///
     /// # Errors
-    /// `Missing` or `Corrupt` if the point is absent or damaged, and `Unavailable` if the store fails.
+    /// `Missing` or `Corrupt` if the point is absent or damaged, and `Unavailable` if the store
+    /// fails.
     pub async fn get_point(&self, id: PointId) -> Result<Point, BucketError> {
         let name = names::point(id);
         let point: Point = self.get_value(BUCKET_POINT, &name, None).await?;
@@ -93,8 +98,8 @@ impl Bucket {
     /// Uploads a restore point. The objects to which it refers must already be in the bucket.
     ///
     /// # Errors
-    /// `Unavailable` if the point exceeds 1 GiB before compression, in which case nothing is written, or if
-    /// the upload fails or cannot be read back, in which case the point may exist.
+    /// `Unavailable` if the point exceeds 1 GiB before compression, in which case nothing is
+    /// written, or if the upload fails or cannot be read back, in which case the point may exist.
     pub async fn put_point(&self, point: &Point) -> Result<(), BucketError> {
         let name = names::point(point.id);
         let encoded = codec::encode(point);

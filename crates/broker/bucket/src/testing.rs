@@ -31,7 +31,8 @@ pub struct Contents {
 
 type Spawn = dyn Fn(BoxFuture<'static, ()>) + Send + Sync;
 
-/// Its ids count up, so a test repeats exactly. Clones share the contents.
+/// An in-memory object store. Its ids are sequential, so tests are deterministic. Clones share the
+/// contents.
 #[derive(Clone)]
 pub struct MemoryStore {
     pub contents: Arc<Mutex<Contents>>,
@@ -103,8 +104,8 @@ impl Store for MemoryStore {
 
     async fn list_directories(&self, directory: &str) -> Result<Vec<String>, BucketError> {
         let depth = directory.split('/').count() + 1;
-        let cut = |name: &String| Vec::from_iter(name.split('/').take(depth)).join("/");
-        let mut names = Vec::from_iter(self.list(directory).await?.keys().map(cut));
+        let directory_of = |name: &String| Vec::from_iter(name.split('/').take(depth)).join("/");
+        let mut names = Vec::from_iter(self.list(directory).await?.keys().map(directory_of));
         names.dedup();
         Ok(names)
     }

@@ -1,4 +1,5 @@
-//! Follows the source's topics: creates and grows the copies, and reports those that cannot follow.
+//! Follows the source's topics: creates their copies, adds partitions to them, and reports the
+//! topics that cannot be copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,8 @@ use tracing::{info, warn};
 use ottla_client::{Topic, TopicPartition};
 use ottla_coordinator::{StateTopic, cut::Reach};
 use ottla_metadata::{
-    CreateTopic, MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, Outcome, SourceTopic,
+    CreateTopic, Image, MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, Outcome, Setting, SettingValue,
+    SourceTopic,
 };
 use ottla_types::{LeaderEpoch, PartitionId, TopicId};
 
@@ -15,19 +17,21 @@ use crate::{
     context::{Context, MirrorError, fitting},
     protocol::{Fault, MirrorStatus, Progress},
     settings::{Target, copied_acls, topic_configs},
-    source::{Listing, Mark, Partitions, Source, is_data},
+    source::{Listing, OffsetKind, Partitions, Source, is_data},
     sync::send_changes,
 };
 
 /// The most partitions that one round adds, unless a single topic has more.
 const ADDED_MAX: usize = 2_000;
-/// A leader epoch is raised once the source's is this close.
+/// A copy's leader epoch must stay above the source's. It is raised once the source's epoch comes
+/// within this distance.
 const EPOCH_MARGIN: i32 = 10_000;
-/// The owner of a copied topic is this, followed by the mirror's name.
+/// The prefix of a copied topic's owner, the tenant that is charged for it. The mirror's name
+/// follows, as in `mirror:old-cluster`.
 pub const OWNER_PREFIX: &str = "mirror:";
 pub(crate) const COPY_AGAIN: &str = "delete the topic here to copy it again";
 
-/// The listed topics of which some partitions have no copy, by their name on the source.
+/// The source topics that have partitions without a copy, by their name on the source.
 pub(crate) type Uncopied = BTreeMap<String, Reach>;
 
 /// Returns the name of a source topic's copy.
@@ -42,7 +46,8 @@ pub(crate) fn local_name(mirror: &str, source_name: &str) -> String {
     }
 }
 
-/// Adds the topics and partitions that are new on the source. Returns those that a cut would lack.
+/// Creates the topics and partitions that are new on the source. Returns the topics that still lack
+/// a copy, which hold back the consistent cut.
 pub(crate) async fn follow(
     cx: &Context,
     name: &str,
@@ -56,24 +61,7 @@ pub(crate) async fn follow(
     let mut count = 0;
     let mut uncopied = Uncopied::new();
     status.notices.extend(listing.notices());
-    for (_, own) in image
-        .topics_of_mirror(name)
-        .filter(|(_, topic)| !listing.has(topic))
-    {
-        let topic = &own.source_name;
-        // Following it now would also remove the copied ACLs and users.
-        if !is_data(topic) {
-            let local = local_name(name, topic);
-            return Err(MirrorError::Refused(format!(
-                "the source has lost {topic}, and perhaps its disks: promote with force, or delete {local} here to go on"
-            )));
-        }
-        if !listing.topics.contains_key(topic) {
-            status.notices.push(format!(
-                "the topic {topic} is deleted on the source, or no longer selected; its copy stays until you delete it"
-            ));
-        }
-    }
+    report_deleted(&image, name, listing, status)?;
     for (source_name, topic) in &listing.topics {
         let local = local_name(name, source_name);
         let id = image.topic_ids.get(&local);
@@ -90,7 +78,8 @@ pub(crate) async fn follow(
                 uncopied.insert(source_name.clone(), Reach::Stuck);
             }
             Some(Some(own)) if own.bounds.len() >= topic.partitions.len() => {}
-            // Its offsets cannot be read.
+            // Wait with creating the copy, because the offsets of a partition without a leader
+            // cannot be read.
             _ if topic
                 .partitions
                 .values()
@@ -115,15 +104,11 @@ pub(crate) async fn follow(
     }
     let mut topics = describe(cx, name, source, &missing).await?;
     topics.truncate(fitting(&topics));
+    // Copy the ACLs before creating the topics, because a topic without its ACLs could be open to
+    // everyone.
     if cx.server.authorizer.is_some() {
-        // A copy without its ACLs could be open to everyone.
-        let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.as_str()));
-        let mut acls = copied_acls(source, &names, &mut Vec::new()).await?;
-        if let Some(stored) = image.mirrors.get(name) {
-            acls.retain(|key, _| !stored.copied.contains_key(key) && !stored.found.contains(key));
-        }
-        let changes = acls.into_iter().map(|(key, value)| (key, Some(value)));
-        send_changes(cx, name, mirror, changes.collect()).await?;
+        let changes = new_acls(&image, name, source, &topics).await?;
+        send_changes(cx, name, mirror, changes).await?;
     }
 
     let Outcome::CreatedPartitions(results) = cx
@@ -148,6 +133,52 @@ pub(crate) async fn follow(
     Ok(uncopied)
 }
 
+/// Adds a notice for each copied topic that the source has deleted.
+///
+/// Fails if the source has lost a coordinator topic. Its disks may have been wiped, and following
+/// it would also remove the copied ACLs and users.
+fn report_deleted(
+    image: &Image,
+    name: &str,
+    listing: &Listing,
+    status: &mut MirrorStatus,
+) -> Result<(), MirrorError> {
+    let copies = image.topics_of_mirror(name);
+    for (_, own) in copies.filter(|(_, topic)| !listing.has(topic)) {
+        let topic = &own.source_name;
+        if !is_data(topic) {
+            let local = local_name(name, topic);
+            return Err(MirrorError::Refused(format!(
+                "the source has lost {topic}, and perhaps its disks: promote with force, or delete {local} here to go on"
+            )));
+        }
+        if !listing.topics.contains_key(topic) {
+            status.notices.push(format!(
+                "the topic {topic} is deleted on the source, or no longer selected; its copy stays until you delete it"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the source's ACLs for `topics` that the mirror has not seen yet, as changes to send.
+async fn new_acls(
+    image: &Image,
+    name: &str,
+    source: &Source,
+    topics: &[SourceTopic],
+) -> Result<Vec<(Setting, Option<SettingValue>)>, MirrorError> {
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.as_str()));
+    let mut acls = copied_acls(source, &names, &mut Vec::new()).await?;
+    if let Some(stored) = image.mirrors.get(name) {
+        acls.retain(|key, _| !stored.copied.contains_key(key) && !stored.found.contains(key));
+    }
+    Ok(acls
+        .into_iter()
+        .map(|(key, value)| (key, Some(value)))
+        .collect())
+}
+
 async fn describe(
     cx: &Context,
     mirror: &str,
@@ -161,8 +192,8 @@ async fn describe(
         indexes(topic).map(move |index| ((name, index), TopicPartition::new(name, index)))
     });
     let all = BTreeMap::from_iter(all);
-    let starts = source.offsets(&all, Mark::Start).await?;
-    let stables = source.offsets(&all, Mark::Stable).await?;
+    let starts = source.offsets(&all, OffsetKind::Start).await?;
+    let stables = source.offsets(&all, OffsetKind::Stable).await?;
     let describe = |&(name, topic): &(&str, &Topic)| {
         let unique = cx.host.new_id();
         let mut configs = configs.remove(name).unwrap_or_default();
@@ -196,7 +227,8 @@ async fn describe(
                 assignments: BTreeMap::new(),
                 configs,
                 seed: unique.as_u64_pair().0,
-                // Like the internal topics here, the source's count towards no tenant's share.
+                // The copies of the source's coordinator topics have no owner: like this cluster's
+                // internal topics, they are charged to no tenant.
                 owner: if is_data(name) {
                     format!("{OWNER_PREFIX}{mirror}")
                 } else {
@@ -223,7 +255,8 @@ pub(crate) struct SourceView<'a> {
     pub(crate) partitions: &'a Partitions,
 }
 
-/// Reports the partitions that cannot be fetched, and moves those on that the source has left behind.
+/// Reports the partitions that cannot be fetched. Also advances a copy's start offset if the source
+/// has deleted records before they were copied, and its leader epoch if the source's comes close.
 pub(crate) async fn advance(
     cx: &Context,
     name: &str,
@@ -243,8 +276,8 @@ pub(crate) async fn advance(
             .get(id)
             .is_some_and(|own| own.fault == Some(Fault::OutOfRange))
     });
-    let starts = source.offsets(&outside, Mark::Start).await?;
-    let ends = source.offsets(&outside, Mark::End).await?;
+    let starts = source.offsets(&outside, OffsetKind::Start).await?;
+    let ends = source.offsets(&outside, OffsetKind::End).await?;
     let mut advanced = Vec::new();
     let mut reported = BTreeSet::new();
     for (id, partition) in partitions {
@@ -269,7 +302,8 @@ pub(crate) async fn advance(
             continue;
         }
         let problem = match &own.fault {
-            // The fault may be of the position before an advance, or come from a former leader.
+            // Confirm the fault with the source's end offset: it may date from before the copy was
+            // advanced, or come from a former leader of the source.
             Some(Fault::OutOfRange)
                 if ends.get(id).is_some_and(|end| *end < own.log_end_offset) =>
             {

@@ -1,5 +1,6 @@
 //! What a broker does with the bucket: it uploads the logs that it leads (ADR 48), takes part in
-//! backup rounds, and downloads what is being restored (ADR 49). Reads for clients are in `ottla-broker`.
+//! backup rounds, and downloads what is being restored (ADR 49). Reads for clients are in
+//! `ottla-broker`.
 //!
 //! Every task is a future that uses the broker's clock, so the simulator runs the same code.
 //!
@@ -7,7 +8,8 @@
 //! * Only the cluster that owns the bucket writes to it.
 //! * No producer waits for the bucket, except after an unclean election or a quorum recovery
 //!   (guarantee `upload-before-delete`).
-//! * An object is deleted only if the oldest restore point, and so every later one, can do without it.
+//! * An object is deleted only if the oldest restore point, and therefore every later restore
+//!   point, does not need it.
 //!
 //! Start with [`Remote`], then `tiering.rs` and `backup.rs`.
 

@@ -17,7 +17,7 @@ const BODY_BYTES: usize = 4 * 8;
 
 /// How far a log is compacted: `purged <= clean <= touched`, all zero if it never was.
 ///
-/// On a follower that is copying a compacted log they may lie beyond the log end.
+/// On a follower that is copying a compacted log, these offsets may lie beyond the log end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanerMarks {
     /// Expired tombstones and transaction markers may be missing below this offset.
@@ -95,7 +95,7 @@ impl CleanerCheckpoint {
     /// Parses a `cleaner-marks` file.
     ///
     /// # Errors
-    /// The file is corrupt, or was written by a newer version.
+    /// Fails if the file is corrupt, or was written by a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         let mut body = CLEANER_MARKS.open(bytes)?;
         if body.len() != BODY_BYTES {

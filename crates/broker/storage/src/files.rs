@@ -67,7 +67,7 @@ pub struct IoCounts {
     pub written_back_bytes: u64,
 }
 
-/// See [`Files::file_system_sync`].
+/// A function that syncs a whole file system, returned by [`Files::file_system_sync`].
 pub(crate) type FileSystemSync = Box<dyn Fn() -> io::Result<()>>;
 
 /// A guard that holds a file lock until it is dropped.
@@ -79,8 +79,8 @@ pub trait Lock: Send + Sync + fmt::Debug {
     }
 }
 
-/// The file system operations that storage uses, so that tests can substitute an in-memory disk that
-/// injects faults.
+/// The file system operations that storage uses, so that tests can substitute an in-memory disk
+/// that injects faults.
 pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// Opens a file. Symbolic links are not followed (guarantee `malformed-input-rejected`).
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>>;
@@ -106,19 +106,21 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Fsyncs a directory, making its entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Returns a call that makes every write to the file system of `path` durable, like `syncfs`, if
-    /// the file system supports that. It reports the write errors from now on.
+    /// Returns a function that makes every write to the file system of `path` durable, like
+    /// `syncfs`, or `None` if the file system does not support that. The function reports write
+    /// errors that occur after this call.
     fn file_system_sync(&self, path: &Path) -> Option<FileSystemSync> {
         let _ = path;
         None
     }
 
-    /// Returns zeros, unless this is the file cache.
+    /// Returns the I/O counters. Only the file cache counts, so other implementations return zeros.
     fn io_counts(&self) -> IoCounts {
         IoCounts::default()
     }
 
-    /// Returns whether one job may spread its calls over threads. A simulated disk needs a fixed order.
+    /// Returns whether one job may spread its calls over threads. A simulated disk needs a fixed
+    /// order.
     fn allows_threads(&self) -> bool {
         false
     }
@@ -156,34 +158,36 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Preallocates disk space for the first `bytes` of the file without changing its size.
     ///
     /// # Errors
-    /// The file system is full or does not support preallocation.
+    /// Fails if the file system is full or does not support preallocation.
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         let _ = bytes;
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Sets disk space aside for a byte range, so that no write within it fails for lack of space. The
-    /// file's size stays the same, and a truncation ends the reservation.
+    /// Reserves disk space for a byte range, so that no write within the range fails for lack of
+    /// space. The file's size stays the same, and a truncation ends the reservation.
     ///
     /// # Errors
-    /// The file system is full, or cannot promise that.
+    /// Fails if the file system is full, or cannot guarantee the space.
     fn reserve(&self, _range: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Appends `slices` at the end of the file, `position`, but only in this process's memory. Their
-    /// space must be [reserved](File::reserve). Returns false if they must be written instead.
+    /// Appends `slices` at `position`, the end of the file, but only to the file's in-memory tail.
+    /// Their disk space must be [reserved](File::reserve). Returns false if they must be written
+    /// instead.
     ///
-    /// Every call but [`File::descriptor`] behaves as if they had been written.
+    /// Every method except [`File::descriptor`] behaves as if the slices had been written.
     fn append_to_tail(&self, _slices: &[IoSlice<'_>], _position: u64) -> bool {
         false
     }
-    /// Returns the first position that may be only in memory, if there is one.
+    /// Returns the file position at which the in-memory tail begins, or `None` if the tail is
+    /// empty.
     fn tail_position(&self) -> Option<u64> {
         None
     }
-    /// Writes the bytes that are only in memory.
+    /// Writes the in-memory tail to the file.
     ///
     /// # Errors
-    /// As for [`File::sync`].
+    /// After an error, any unsynced write may have been lost.
     fn write_tail(&self) -> io::Result<()> {
         Ok(())
     }
@@ -192,17 +196,19 @@ pub trait File: fmt::Debug + Send + Sync {
     /// # Errors
     /// After an error, any unsynced write may have been lost.
     fn sync(&self) -> io::Result<()>;
-    /// Like [`File::sync`], but slower, so that other syncs need not wait for all of this one's data.
+    /// Like [`File::sync`], but writes the data in small steps. This is slower, but other fsyncs on
+    /// the disk need not wait for all of this file's data.
     ///
     /// # Errors
-    /// The same.
+    /// After an error, any unsynced write may have been lost.
     fn sync_in_steps(&self) -> io::Result<()> {
         self.sync()
     }
-    /// Starts writing the file's dirty pages to the disk, so that the next sync has less to do. This
-    /// makes nothing durable, and leaves write errors for that sync to report.
+    /// Starts writing the file's dirty pages to the disk, so that the next sync has less to do.
+    /// This makes nothing durable, and leaves write errors for that sync to report.
     fn start_writeback(&self) {}
-    /// Writes the dirty pages of a byte range to the disk, and waits for them. This makes nothing durable.
+    /// Writes the dirty pages of a byte range to the disk, and waits for them. This makes nothing
+    /// durable.
     ///
     /// # Errors
     /// As for [`File::sync`], which will not report the same error again.
@@ -220,7 +226,7 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Returns the file descriptor for `sendfile`, or `None` for an in-memory file.
     ///
     /// # Errors
-    /// The file cache has closed the file and cannot reopen it.
+    /// Fails if the file cache has closed the file and cannot reopen it.
     fn descriptor(&self) -> io::Result<Option<Arc<std::fs::File>>> {
         Ok(None)
     }

@@ -33,13 +33,13 @@ mod moves;
 mod new_logs;
 mod owner;
 mod page_logs;
-mod parked;
 mod partitions;
 mod probe;
 mod registration;
 mod removals;
 mod reservations;
 mod salvage;
+mod set_aside;
 mod tails;
 mod unwritten;
 
@@ -47,8 +47,8 @@ pub use checkpoints::PartitionMarks;
 pub use copy::LogCopy;
 pub use level::check_formats;
 pub use owner::DirOwner;
-pub use parked::{Parked, SoftDeletedLog, Stray};
 pub use removals::{Disposal, FinalState};
+pub use set_aside::{Parked, SoftDeletedLog, Stray};
 pub use tails::{LogTail, SetAsideError};
 
 use checkpoints::Checkpoints;
@@ -83,8 +83,8 @@ pub struct OpenedDir {
     pub boot_id_changed: bool,
 }
 
-/// An open log directory, with its identity, checkpoints and journal. It opens and deletes the logs of
-/// its partitions, and is locked against other processes until it is dropped (guarantee
+/// An open log directory, with its identity, checkpoints and journal. It opens and deletes the logs
+/// of its partitions, and is locked against other processes until it is dropped (guarantee
 /// `unique-node-identity`).
 #[derive(Debug)]
 pub struct LogDir {
@@ -101,8 +101,9 @@ pub struct LogDir {
     high_watermarks: high_watermarks::RecentHighWatermarks,
     new_logs: new_logs::NewLogs,
     reservations: NameReservations,
-    parking: parked::Parking,
-    /// See [`LogDir::ensure_not_swapped`]. Searched for at most once.
+    set_aside_state: set_aside::SetAsideState,
+    /// The partition directories that hold another partition's log, found by at most one search.
+    /// See [`LogDir::ensure_not_swapped`].
     misplaced: OnceLock<BTreeMap<Key, String>>,
     probe: probe::Probe,
     lock: Box<dyn Lock>,
@@ -112,7 +113,7 @@ impl LogDir {
     /// Opens and locks a log directory, creating it if missing. Call [`check_formats`] first.
     ///
     /// # Errors
-    /// The directory is locked, belongs to another node, or cannot be read or written.
+    /// Fails if the directory is locked, belongs to another node, or cannot be read or written.
     pub fn open(
         path: &Path,
         node_id: BrokerId,
@@ -121,7 +122,7 @@ impl LogDir {
         LogDir::open_one_of(1, path, node_id, files)
     }
 
-    /// Returns the totals since this directory was opened.
+    /// Returns the I/O counters since this directory was opened.
     pub fn io_counts(&self) -> crate::IoCounts {
         self.state.files.io_counts()
     }
@@ -129,7 +130,7 @@ impl LogDir {
     /// Like [`LogDir::open`], for one of `count` directories that share the limit on open files.
     ///
     /// # Errors
-    /// The directory is locked, belongs to another node, or cannot be read or written.
+    /// Fails if the directory is locked, belongs to another node, or cannot be read or written.
     pub fn open_one_of(
         count: usize,
         path: &Path,
@@ -140,7 +141,8 @@ impl LogDir {
         let state = Arc::new(DirState::one_of(count, files, path.to_owned()));
         state.check_read("create", path, state.files.create_dir(path))?;
         for parent in path.ancestors().skip(1) {
-            // A parent that this user may not open was not created by it.
+            // Ignore errors: if this user may not open a parent directory, this process did not
+            // create it, so it needs no sync.
             let _ = state.files.sync_dir(parent);
         }
         let lock_path = path.join(meta::LOCK);
@@ -186,7 +188,7 @@ impl LogDir {
             checkpoints: Mutex::new(checkpoints),
             checkpoints_on_disk: Mutex::new(on_disk),
             reservations: NameReservations::default(),
-            parking: parked::Parking::default(),
+            set_aside_state: set_aside::SetAsideState::default(),
             misplaced: OnceLock::new(),
             probe,
             lock,
@@ -194,16 +196,18 @@ impl LogDir {
         Ok((dir, opened))
     }
 
-    /// Writes and syncs one page of a file without a name. The caller measures how long that takes.
+    /// Tests the disk by writing and syncing one page of an unlinked file. The caller measures how
+    /// long that takes.
     ///
     /// # Errors
-    /// The disk is full, or has failed, which takes the directory offline (guarantee
+    /// Fails if the disk is full, or has failed, which takes the directory offline (guarantee
     /// `disk-failure-isolation`).
     pub fn probe(&self) -> Result<(), crate::DiskError> {
         self.probe.run(&self.state)
     }
 
-    /// Creates as many files as a new log needs, and removes them again.
+    /// Tests whether a new log could be created, by creating and removing as many files as a log
+    /// needs.
     ///
     /// # Errors
     /// `NoSpace` without inodes, and `TooManyFiles` without descriptors.
@@ -232,7 +236,8 @@ impl LogDir {
         self.state.fail("sync", self.path(), &error);
     }
 
-    /// Returns how often readers have found damage, so that owners need not poll every log for it.
+    /// Returns how often readers have found damage in this directory. A shard checks its logs for
+    /// damage only when this number changes.
     pub fn damage_reports(&self) -> u64 {
         self.state.damage_reports.load(Ordering::SeqCst)
     }
@@ -248,8 +253,8 @@ impl LogDir {
     /// Returns the free and total space of the directory's file system.
     ///
     /// # Errors
-    /// The file system cannot be queried, or the directory was moved, replaced, emptied or unmounted.
-    /// The latter takes it offline.
+    /// Fails if the file system cannot be queried, or the directory was moved, replaced, emptied or
+    /// unmounted. The latter takes it offline.
     pub fn space(&self) -> Result<DiskSpace, LogDirError> {
         self.ensure_in_place()?;
         let path = self.path();

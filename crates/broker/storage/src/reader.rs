@@ -40,8 +40,8 @@ mod timestamps;
 pub use damage::Damage;
 pub use scrub::LogScrub;
 
-/// The largest batch that a log may be given. A timestamp lookup loads a whole batch, and takes a
-/// larger one for damage.
+/// The largest batch that may be appended to a log. A timestamp lookup loads a whole batch, and
+/// treats a larger batch as corruption.
 pub const BATCH_BYTES_MAX: usize = 256 << 20;
 
 use damage::CorruptBatch;
@@ -100,7 +100,8 @@ pub(crate) struct Shared {
     pub(crate) origin: Option<LogReader>,
 }
 
-/// Reads a log from any thread while its owner writes it. Clones are cheap, and all see later appends.
+/// Reads a log from any thread while its owner writes it. Clones are cheap, and all see later
+/// appends.
 #[derive(Clone, Debug)]
 pub struct LogReader {
     shared: Arc<Shared>,
@@ -122,8 +123,9 @@ pub struct LogSlice {
 }
 
 impl LogSlice {
-    /// Returns whether the slice is in the active segment, whose data was validated on append and
-    /// is usually still in the page cache, and no read has found an earlier part of it evicted.
+    /// Returns whether the slice can be sent without a CRC check: it is in the active segment,
+    /// beyond any part known to have left the page cache, so its bytes are those that were
+    /// validated on append.
     pub fn is_newest(&self) -> bool {
         self.is_newest
     }
@@ -139,11 +141,11 @@ impl LogSlice {
             .is_cached(position(bytes.start)..position(bytes.end))
     }
 
-    /// Returns the file descriptor for `sendfile`, or `None` if some of the slice is only in memory.
-    /// Hold it for one call only: it does not count against the file cache's capacity.
+    /// Returns the file descriptor for `sendfile`, or `None` if some of the slice is only in
+    /// memory. Hold it for one call only: it does not count against the file cache's capacity.
     ///
     /// # Errors
-    /// The file cache has closed the file and cannot reopen it.
+    /// Fails if the file cache has closed the file and cannot reopen it.
     pub fn descriptor(&self) -> io::Result<Option<Arc<std::fs::File>>> {
         let end = self.position + self.len as u64;
         if self.file.tail_position().is_some_and(|tail| tail < end) {
@@ -156,7 +158,7 @@ impl LogSlice {
     /// read.
     ///
     /// # Errors
-    /// The file cannot be read or was truncated.
+    /// Fails if the file cannot be read or was truncated.
     pub fn read_at(&self, at: usize, buffer: &mut [u8]) -> io::Result<usize> {
         let len = buffer.len().min(self.len.saturating_sub(at));
         let read = read_full_at(&*self.file, &mut buffer[..len], self.position + at as u64)?;
@@ -170,9 +172,10 @@ impl LogSlice {
     /// Reads the whole slice without checking CRCs, unlike [`LogReader::read`].
     ///
     /// # Errors
-    /// The file cannot be read or was truncated.
+    /// Fails if the file cannot be read or was truncated.
     pub fn read(&self) -> io::Result<Bytes> {
-        // A failed attempt would make the kernel read all of it, out of turn.
+        // Check the page cache first: a failed non-blocking read would still make the kernel read
+        // the whole slice, bypassing the queue for disk reads.
         if self.len > SMALL_READ_BYTES && !may_wait() && !self.is_cached(0..self.len) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -251,7 +254,7 @@ impl LogReader {
     /// always includes the first batch.
     ///
     /// # Errors
-    /// The offset is out of range, or the segment cannot be read.
+    /// Fails if the offset is out of range, or the segment cannot be read.
     pub fn locate(
         &self,
         offset: Offset,
@@ -268,7 +271,7 @@ impl LogReader {
     /// corrupt one. Returns the data and the next offset to read.
     ///
     /// # Errors
-    /// The offset is out of range, or the first batch is unreadable or corrupt.
+    /// Fails if the offset is out of range, or the first batch is unreadable or corrupt.
     pub fn read(
         &self,
         offset: Offset,

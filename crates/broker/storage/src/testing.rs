@@ -1,8 +1,8 @@
 //! An in-memory file system that simulates full disks, I/O errors and power loss.
 //!
-//! It promises no more than POSIX (ADR 62). On power loss, each unsynced page and each unsynced
-//! directory change is kept or lost on its own. Only changes to the same name keep their order, and
-//! a rename is atomic. All choices are derived from a seed.
+//! The file system promises no more than POSIX (ADR 62). On power loss, each unsynced page and each
+//! unsynced directory change is kept or lost on its own. Only changes to the same name keep their
+//! order, and a rename is atomic. All choices are derived from a seed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -62,7 +62,8 @@ pub struct FailedReads {
 }
 
 impl Faults {
-    /// Returns whether even the changes that free space, or need none in place, fail.
+    /// Returns whether the simulated disk refuses even changes that free space or overwrite in
+    /// place.
     fn refuses_all_changes(&self) -> bool {
         self.copy_on_write && self.space_left == Some(0)
     }
@@ -146,7 +147,7 @@ impl MemFiles {
     pub fn after_power_cut(&self, seed: u64) -> MemFiles {
         let mut seeded = Seeded(seed);
         let inner = self.inner.lock();
-        let mut names = inner.names_after_power_cut(&mut seeded);
+        let mut names = inner.names_after_power_loss(&mut seeded);
         for node in names.values_mut() {
             if let Node::File(bytes) = node {
                 let survived = survive(&bytes.lock(), &mut seeded);

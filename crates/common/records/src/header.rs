@@ -122,7 +122,7 @@ impl Attributes {
     /// Returns the compression codec.
     ///
     /// # Errors
-    /// The codec id is 5, 6 or 7, which Kafka does not define.
+    /// Fails if the codec id is 5, 6 or 7, which Kafka does not define.
     pub const fn codec(self) -> Result<Codec, BatchError> {
         match self.0 & Self::CODEC {
             0 => Ok(Codec::None),
@@ -231,7 +231,7 @@ impl BatchHeader {
     /// be absent.
     ///
     /// # Errors
-    /// The header is truncated, or its magic, length or offsets are invalid.
+    /// Fails if the header is truncated, or its magic, length or offsets are invalid.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let header = BatchHeader::parse_unchecked_offsets(bytes)?;
         let last_offset = header
@@ -350,7 +350,7 @@ mod tests {
     use crate::{BatchBuilder, stamp};
 
     #[test]
-    fn sequences_wrap_to_zero_after_the_largest() {
+    fn sequence_numbers_wrap_to_zero_after_the_maximum() {
         let mut builder =
             BatchBuilder::new(0).producer(ProducerId(1), ProducerEpoch::ZERO, i32::MAX - 1);
         for _ in 0..4 {

@@ -1,5 +1,5 @@
-//! Finds the remote logs of topics that the metadata does not show as tiered, because the controllers
-//! were restored from a copy that is older than that config.
+//! Finds the remote logs of topics that the metadata does not show as tiered, because the
+//! controllers were restored from a copy made before tiering was enabled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +16,13 @@ pub(crate) async fn run(cx: &Context) {
     loop {
         cx.sleep_ms(cx.config.task_interval_ms).await;
         if cx.owner_epoch().is_some() {
-            cx.conclude("history", check_new_leaders(cx, &mut checked).await);
+            cx.record_result("history", check_new_leaders(cx, &mut checked).await);
         }
     }
 }
 
-/// Goes on after an error in one partition, and returns the first.
+/// Looks in the bucket for forgotten manifests of the partitions that this broker has begun to
+/// lead. Continues after an error in one partition, and returns the first error.
 async fn check_new_leaders(cx: &Context, checked: &mut Checked) -> Result<(), RemoteError> {
     checked.retain(|id, _| cx.broker.leads(*id));
     let image = cx.broker.image();

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! block: envelope header, journal id u64, length of the entries u32, entries, zero padding
-//! entry: link number u64, base offset i64, position in the segment u64, length u32, record batches
+//! entry: marker number u64, base offset i64, position in the segment u64, length u32, batches
 //! ```
 //!
-//! Blocks of level 1 are only read. Their entries have no base offset, and belong to the segment in
-//! the name of their link.
+//! Blocks in the format of feature level 1 are still read, but no longer written. Their entries
+//! have no base offset, and belong to the segment that their journal marker file names.
 //!
 //! Blocks share no page, so a torn write cannot damage an earlier block.
 
@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 use ottla_format::{JOURNAL_BLOCK, JOURNAL_BLOCK_V2};
 use ottla_types::{Level, Offset};
 
-use super::link::LinkedSegment;
+use super::marker::JournaledSegment;
 use crate::files::PAGE_BYTES;
 
 const ENVELOPE_BYTES: usize = ottla_format::HEADER_BYTES;
@@ -28,18 +28,18 @@ const ENTRY_HEADER_BYTES: usize = 28;
 /// Consecutive batches of one segment.
 #[derive(Debug)]
 pub(crate) struct JournalEntry {
-    pub(crate) segment: Arc<LinkedSegment>,
+    pub(crate) segment: Arc<JournaledSegment>,
     /// The position of the first batch in the segment file.
     pub(crate) position: u64,
     pub(crate) batches: SmallVec<[Bytes; 4]>,
     pub(crate) bytes: usize,
 }
 
-/// An entry that was read from a journal file. Sorts by link, segment and position.
+/// An entry that was read from a journal file. Sorts by marker number, segment and position.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StoredEntry {
-    pub(super) link: u64,
-    /// `None` at level 1.
+    pub(super) marker: u64,
+    /// The base offset of the entry's segment. `None` in the format of feature level 1.
     pub(super) base_offset: Option<Offset>,
     pub(super) position: u64,
     pub(super) batches: Bytes,
@@ -61,7 +61,7 @@ pub(super) fn encode<'a>(id: u64, entries: &[&JournalEntry], buffer: &'a mut [u8
     let block = &mut buffer[..fit(entries, usize::MAX).map_or(0, |(_, size)| size)];
     let mut rest = &mut block[HEADER_BYTES..];
     for entry in entries {
-        rest.put_u64(entry.segment.key.link);
+        rest.put_u64(entry.segment.key.marker);
         rest.put_i64(entry.segment.key.base_offset.get());
         rest.put_u64(entry.position);
         rest.put_uint(entry.bytes as u64, 4);
@@ -90,7 +90,7 @@ pub(super) fn decode(id: u64, file: &Bytes, entries: &mut Vec<StoredEntry>) {
     }
 }
 
-/// Returns the entries of an intact block, and the level of their format.
+/// Returns the encoded entries of an intact block, and the feature level of their format.
 fn checked_body(id: u64, block: Bytes) -> Option<(Bytes, Level)> {
     let mut header = block.get(ENVELOPE_BYTES..HEADER_BYTES)?;
     let found = header.get_u64();
@@ -102,7 +102,7 @@ fn checked_body(id: u64, block: Bytes) -> Option<(Bytes, Level)> {
 }
 
 fn take_entry(body: &mut Bytes, level: Level) -> Option<StoredEntry> {
-    let link = body.try_get_u64().ok()?;
+    let marker = body.try_get_u64().ok()?;
     let base_offset = match level >= JOURNAL_BLOCK_V2.level {
         true => Some(Offset::new(body.try_get_i64().ok()?)?),
         false => None,
@@ -110,7 +110,7 @@ fn take_entry(body: &mut Bytes, level: Level) -> Option<StoredEntry> {
     let position = body.try_get_u64().ok()?;
     let length = body.try_get_u32().ok()? as usize;
     (length <= body.len()).then(|| StoredEntry {
-        link,
+        marker,
         base_offset,
         position,
         batches: body.split_to(length),
@@ -128,12 +128,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("segment");
         let segment = crate::OsFiles.open(&path, Access::Create).unwrap();
-        let key = crate::journal::link::SegmentKey {
-            link: 2,
+        let key = crate::journal::marker::SegmentKey {
+            marker: 2,
             base_offset: Offset::saturating(7),
         };
         let entry = JournalEntry {
-            segment: LinkedSegment::new(key, segment, dir.path().into()),
+            segment: JournaledSegment::new(key, segment, dir.path().into()),
             position: 3,
             batches: smallvec::smallvec![Bytes::from_static(b"batch")],
             bytes: 5,
@@ -149,7 +149,7 @@ mod tests {
         let mut entries = Vec::new();
         decode(1, &block.into(), &mut entries);
         let expected = StoredEntry {
-            link: 2,
+            marker: 2,
             base_offset: None,
             position: 3,
             batches: Bytes::from_static(b"batch"),

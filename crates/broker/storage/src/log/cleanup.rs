@@ -24,11 +24,11 @@ use crate::cleaner_marks::CleanerMarks;
 use crate::error::{CleanError, DiskError, LogError};
 
 impl Log {
-    /// Advances the log start offset to `offset` and deletes the segments entirely below it, except
-    /// for those of [`Log::has_obsolete_segment`].
+    /// Advances the log start offset to `offset` and deletes the segments entirely below it.
+    /// Segments that must wait for a flush are kept for now: see [`Log::has_obsolete_segment`].
     ///
     /// # Errors
-    /// The offset is beyond the log end offset, or the directory cannot be modified.
+    /// Fails if the offset is beyond the log end offset, or the directory cannot be modified.
     pub fn set_log_start_offset(
         &mut self,
         offset: Offset,
@@ -47,7 +47,8 @@ impl Log {
             self.epochs.truncate_from_start(offset);
         }
         let deleted = self.delete_below_start()?;
-        // The deletion may have freed the space that the log start file lacked.
+        // Record the start offset again: on a full disk the first attempt may have written nothing,
+        // and the deletion has freed space.
         self.start.record(&self.dir, self.start.offset())?;
         Ok(deleted)
     }
@@ -56,8 +57,8 @@ impl Log {
     /// segments below the log start offset. Ages are measured at the earliest bound of `now`.
     ///
     /// # Errors
-    /// The log is not writable, or its files cannot be read or modified. The log start offset may have
-    /// advanced, and some segments may have been deleted.
+    /// Fails if the log is not writable, or its files cannot be read or modified. The log start
+    /// offset may have advanced, and some segments may have been deleted.
     pub fn apply_retention(
         &mut self,
         now: impl Into<TimeBounds>,
@@ -80,12 +81,12 @@ impl Log {
         self.set_log_start_offset(start)
     }
 
-    /// Returns the log start offset that `retention` asks for, without
-    /// deleting anything. Rolls the active segment if that has expired too.
+    /// Returns the log start offset that results from applying `retention`, without deleting
+    /// anything. Rolls the active segment if all its records have expired too.
     ///
     /// # Errors
-    /// The log is not writable, a segment's age cannot be read, or the roll fails with an error that is
-    /// not transient.
+    /// Fails if the log is not writable, a segment's age cannot be read, or the roll fails with an
+    /// error that is not transient.
     pub fn expired_offset(
         &mut self,
         TimeBounds { earliest, latest }: TimeBounds,
@@ -118,8 +119,9 @@ impl Log {
         Ok(last.end().offset.max(self.start.offset()))
     }
 
-    /// Returns whether retention would have deleted all of these records by `now`, had the log grown to
-    /// `end`. The size of that growth is estimated from these records.
+    /// Returns whether retention would have deleted all records of this log by `now`, if the log
+    /// had grown to the offset `end`. The bytes of that growth are estimated from the average
+    /// record size.
     pub fn is_past_retention(&self, now: WallClockMs, end: Offset) -> bool {
         let count = |from: Offset, to: Offset| u64::try_from(to.get() - from.get()).unwrap_or(0);
         let own_end = self.log_end_offset();
@@ -141,8 +143,8 @@ impl Log {
                 || expired().is_ok_and(|count| count == with_records))
     }
 
-    /// Returns whether a segment below the log start offset waits for a sync or a snapshot. After the
-    /// next flush, [`Log::set_log_start_offset`] deletes it.
+    /// Returns whether a segment below the log start offset waits for a sync or a snapshot. After
+    /// the next flush, [`Log::set_log_start_offset`] deletes it.
     pub fn has_obsolete_segment(&self) -> bool {
         let oldest = self.segments.sealed().first();
         oldest.is_some_and(|segment| segment.end().offset <= self.start.offset())
@@ -181,12 +183,12 @@ impl Log {
         Ok(deleted)
     }
 
-    /// Plans a pass over the closed segments that are durable and lie below `high_watermark`, and
-    /// rolls the active segment if it needs cleaning. `None` if the log is not compacted, is
-    /// damaged, or is still being copied from a compacted leader.
+    /// Plans a compaction pass over the sealed segments that are durable and lie below
+    /// `high_watermark`, and rolls the active segment if it needs cleaning. Returns `None` if the
+    /// log is not compacted, is damaged, or is still being copied from a compacted leader.
     ///
     /// # Errors
-    /// The log cannot be read or rolled.
+    /// Fails if the log cannot be read or rolled.
     pub fn plan_cleaning(
         &mut self,
         now: impl Into<TimeBounds>,
@@ -235,7 +237,8 @@ impl Log {
     /// Rolls the active segment if it has at least `bytes`, so that the cleaner can compact it.
     ///
     /// # Errors
-    /// The log is not writable, or the new segment cannot be created. The old segment stays active.
+    /// Fails if the log is not writable, or the new segment cannot be created. The old segment
+    /// stays active.
     pub fn roll_for_cleaning(&mut self, bytes: u64, now: WallClockMs) -> Result<(), LogError> {
         self.ensure_writable()?;
         if self.segments.active().segment.size_bytes() >= bytes {
@@ -281,7 +284,8 @@ impl Log {
     /// renames files and syncs nothing.
     ///
     /// # Errors
-    /// The pass must be closed. The log is unchanged, or its directory has failed.
+    /// After an error, the caller must close the pass. The log is unchanged, unless its log
+    /// directory has failed.
     pub fn apply_cleaning(&mut self, pass: &mut CleanPass) -> Result<(), CleanError> {
         self.ensure_writable()?;
         // A corrupt segment must not be replaced before the replica is repaired.
@@ -303,8 +307,8 @@ impl Log {
         let segment = replacement.commit(&self.derived)?;
         let offsets = segment.base_offset..segment.end().offset;
         let had_aborts = self.shared.aborted.count(offsets.clone()) > 0;
-        // An earlier pass removed the records of these transactions, and this one may remove their
-        // markers.
+        // Forget the aborted transactions below the clean offset: an earlier compaction pass
+        // removed their records, and this pass may remove their markers.
         self.shared
             .aborted
             .remove(offsets.start..offsets.end.min(clean));
@@ -322,12 +326,12 @@ impl Log {
         self.shared.cleaner.load().marks
     }
 
-    /// Prepares a follower's log for batches read from a log with the marks `source`. Returns false
-    /// if that could resurrect a deleted key or skip the marker of an open transaction: the log must
-    /// then be discarded and copied again.
+    /// Prepares a follower's log for batches from a leader whose compaction marks are `source`.
+    /// Returns false if appending them could resurrect a deleted key or skip the marker of an open
+    /// transaction: the follower's log must then be discarded and copied again.
     ///
     /// # Errors
-    /// The marks cannot be written, and the batches must not be appended.
+    /// Fails if the marks cannot be written. The batches must not be appended then.
     pub fn continue_from(&mut self, source: CleanerMarks) -> Result<bool, DiskError> {
         self.retry_producer_rebuild()?;
         let start = self.start.offset();

@@ -2,8 +2,8 @@
 //!
 //! The log's owner creates a [`FlushJob`], the flush pool runs it, and the owner applies the
 //! [`FlushDone`]. A job covers everything appended before it was created, so all appends that
-//! arrive during one fsync share the next one (group commit). It leaves out the appends that the
-//! journal takes (`commit.rs`).
+//! arrive during one fsync share the next fsync (group commit). A job leaves out the appends that a
+//! journal sync makes durable (`journal_sync.rs`).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::derived::{DerivedFiles, PendingEpochs, PendingSnapshot};
 use crate::dir_state::DirState;
 use crate::error::{DiskError, LogError};
 use crate::files::File;
-use crate::journal::Link;
+use crate::journal::JournalMarker;
 use crate::names;
 use crate::reader::Shared;
 use crate::segment::Segment;
@@ -30,21 +30,23 @@ pub struct FlushJob {
     generation: u64,
     up_to: Offset,
     sealed: Vec<Arc<Segment>>,
-    retired_links: Vec<Arc<Link>>,
+    retired_markers: Vec<Arc<JournalMarker>>,
     active: Option<Arc<dyn File>>,
     dir_changes: u64,
     sync_dir: bool,
     /// The base offset of the active segment.
     sealed_end: Offset,
     log_start_offset: Offset,
-    /// The active segment's link, if it may be new. It is synced along with the directory.
-    link: Option<PathBuf>,
+    /// The path of the active segment's journal marker, if the marker may be new. The marker is
+    /// synced along with the directory.
+    marker: Option<PathBuf>,
     derived: Arc<DerivedFiles>,
-    /// The state to write along with `snapshots`, if there are any.
+    /// The leader epochs and the log's shared state, which are needed to write `snapshots`. `None`
+    /// if there are no snapshots.
     snapshot_state: Option<(PendingEpochs, Arc<Shared>)>,
     snapshots: Vec<PendingSnapshot>,
     is_awaited: bool,
-    /// Whether it uses [`File::sync_in_steps`].
+    /// Whether the job syncs with [`File::sync_in_steps`], which lets other fsyncs overtake it.
     is_stepwise: bool,
 }
 
@@ -54,12 +56,12 @@ pub struct FlushDone {
     generation: u64,
     up_to: Offset,
     sealed: Vec<Arc<Segment>>,
-    retired_links: Vec<Arc<Link>>,
+    retired_markers: Vec<Arc<JournalMarker>>,
     dir_changes: u64,
     sealed_end: Offset,
     /// The log start offset at the start of the job, if the job has synced the directory.
     durable_start: Option<Offset>,
-    /// The offset of the job's newest snapshot, and whether that was written.
+    /// The offset of the job's newest producer snapshot, and whether the snapshot was written.
     snapshot: Option<(Offset, bool)>,
     result: Result<(), DiskError>,
 }
@@ -82,12 +84,14 @@ impl FlushDone {
 }
 
 impl FlushJob {
-    /// Returns whether acknowledgements wait for this flush, as in flush mode `ack`.
+    /// Returns whether produce acknowledgements wait for this flush, as they do for topics with
+    /// fsync.
     pub fn is_awaited(&self) -> bool {
         self.is_awaited
     }
 
-    /// Lets other syncs pass this flush at the disk, as if no acknowledgement waited for it.
+    /// Makes the flush write its data in small steps, so that other fsyncs on the disk can overtake
+    /// it.
     pub fn write_in_steps(&mut self) {
         self.is_stepwise = true;
     }
@@ -104,8 +108,8 @@ impl FlushJob {
         self.run_reporting(&|| {})
     }
 
-    /// Like [`FlushJob::run`], and calls `on_progress` between its files. A job with many files takes
-    /// long on a healthy disk too.
+    /// Like [`FlushJob::run`], but calls `on_progress` after each file. A job with many files takes
+    /// long even on a healthy disk, and must not be mistaken for a stalled disk.
     #[must_use]
     pub fn run_reporting(self, on_progress: &dyn Fn()) -> FlushDone {
         let synced = self.sync(on_progress);
@@ -123,7 +127,7 @@ impl FlushJob {
             generation: self.generation,
             up_to: self.up_to,
             sealed: self.sealed,
-            retired_links: self.retired_links,
+            retired_markers: self.retired_markers,
             dir_changes: self.dir_changes,
             sealed_end: self.sealed_end,
             durable_start: self.sync_dir.then_some(self.log_start_offset),
@@ -143,19 +147,21 @@ impl FlushJob {
             sync_sealed(&self.state, &self.dir, segment, sync)?;
             on_progress();
         }
-        // Compaction may replace a sealed segment after this flush, so its link must be gone.
-        for link in &self.retired_links {
-            link.remove(&self.state)?;
+        // Compaction may replace a sealed segment after this flush, so no journal marker may still
+        // cover the segment.
+        for marker in &self.retired_markers {
+            marker.remove(&self.state)?;
         }
-        let sync_dir = || match &self.link {
-            Some(link) => self
-                .state
-                .sync_both(|| self.state.sync_if_present(link), || self.sync_entries()),
+        let sync_dir = || match &self.marker {
+            Some(marker) => self.state.sync_both(
+                || self.state.sync_if_present(marker),
+                || self.sync_entries(),
+            ),
             None => self.sync_entries(),
         };
         let sync_file = |file: &dyn File| self.state.check_sync("sync", &self.dir, sync(file));
         match (
-            self.sync_dir || !self.retired_links.is_empty(),
+            self.sync_dir || !self.retired_markers.is_empty(),
             &self.active,
         ) {
             (true, Some(file)) => self.state.sync_both(sync_dir, || sync_file(&**file))?,
@@ -205,15 +211,15 @@ fn sync_sealed(
 }
 
 impl Log {
-    /// Returns whether the log has anything to sync that journal commits will not make durable.
+    /// Returns whether the log has anything to sync that journal syncs will not make durable.
     pub fn needs_flush(&self) -> bool {
         self.has_unjournaled_batches()
             || self.has_file_work()
             || (self.can_journal() && self.snapshot_is_due())
     }
 
-    /// Returns whether appends wait for a flush, or soon would because segments roll faster than they
-    /// are synced.
+    /// Returns whether appends wait for a flush, or soon would because segments roll faster than
+    /// they are synced.
     pub fn is_flush_urgent(&self) -> bool {
         self.has_unjournaled_batches() || self.flushed.unsynced().len() > 1
     }
@@ -225,7 +231,7 @@ impl Log {
     /// Returns whether a flush has more to do than making the active segment's data durable.
     fn has_file_work(&self) -> bool {
         self.flushed.has_file_work(self.dir.state())
-            || !self.journaling.retired_links().is_empty()
+            || !self.journaling.retired_markers().is_empty()
             || self.producers.has_pending_snapshots()
     }
 
@@ -251,8 +257,8 @@ impl Log {
         !self.flushed.unsynced().is_empty()
     }
 
-    /// Creates a job that flushes everything but the batches of journal commits. Returns `None` if there
-    /// is nothing to flush or the log is not writable.
+    /// Creates a job that flushes everything except the batches that journal syncs make durable.
+    /// Returns `None` if there is nothing to flush or the log is not writable.
     #[must_use]
     pub fn begin_flush(&mut self) -> Option<FlushJob> {
         if !self.needs_flush() || self.segments.is_detached() || self.dir.state().failed() {
@@ -274,7 +280,8 @@ impl Log {
             (!snapshots.is_empty()).then(|| (self.epochs.pending(), Arc::clone(&self.shared)));
         let up_to = match has_batches {
             true => self.log_end_offset(),
-            // A snapshot must not be durable before its batches.
+            // Sync up to the newest producer snapshot, which must not be durable before its
+            // batches.
             false => snapshots
                 .last()
                 .map_or(self.flushed.offset(), |snapshot| snapshot.offset),
@@ -283,15 +290,15 @@ impl Log {
         let active = (self.flushed.offset().max(sealed_end) < up_to)
             .then(|| Arc::clone(&self.segments.active().segment.file));
         let sync_dir = self.flushed.dir_sync().is_due();
-        let link = self.journaling.link().filter(|_| has_batches && sync_dir);
+        let marker = self.journaling.marker().filter(|_| has_batches && sync_dir);
         Some(FlushJob {
             state: Arc::clone(self.dir.state()),
             dir: self.dir.path().to_owned(),
             generation: self.generation,
             up_to,
             sealed: self.flushed.unsynced().to_vec(),
-            retired_links: self.journaling.retired_links().to_vec(),
-            link: link.map(|link| link.path.clone()),
+            retired_markers: self.journaling.retired_markers().to_vec(),
+            marker: marker.map(|marker| marker.path.clone()),
             sealed_end,
             log_start_offset: self.start.offset(),
             active,
@@ -309,8 +316,8 @@ impl Log {
     /// `acked-means-replicated`).
     ///
     /// # Errors
-    /// The flush failed. Unless the error is transient, the log directory is now offline (guarantee
-    /// `disk-failure-isolation`).
+    /// Fails if the flush failed. Unless the error is transient, the log directory is now offline
+    /// (guarantee `disk-failure-isolation`).
     pub fn on_flushed(&mut self, done: FlushDone) -> Result<(), LogError> {
         if done.generation != self.generation {
             return Ok(done.result?);
@@ -333,7 +340,7 @@ impl Log {
             done.up_to,
             self.log_end_offset()
         );
-        self.journaling.forget_links(&done.retired_links);
+        self.journaling.forget_markers(&done.retired_markers);
         self.journaling.release_below(&self.dir, done.sealed_end)?;
         self.flushed
             .on_flushed(done.up_to, &done.sealed, done.dir_changes);
@@ -341,10 +348,10 @@ impl Log {
             self.start.set_deletable_below(start.min(done.sealed_end));
             self.segments.on_durable(&self.dir, done.sealed_end);
         }
-        if let Some(link) = self.journaling.link()
+        if let Some(marker) = self.journaling.marker()
             && !self.flushed.dir_sync().is_due()
         {
-            link.on_dir_synced();
+            marker.on_dir_synced();
         }
         self.flushed.remove_obsolete_floor(&self.dir)?;
         // Prune only after writing a snapshot, because the cost grows with the number of segments.
@@ -358,7 +365,7 @@ impl Log {
     /// Closes the log cleanly. Syncs all data, so that the next startup has nothing to replay.
     ///
     /// # Errors
-    /// The log cannot be written or synced. The next startup runs recovery.
+    /// Fails if the log cannot be written or synced. The next startup runs recovery.
     pub fn close(mut self) -> Result<(), LogError> {
         self.release_preallocated();
         self.sync_files()?;
@@ -372,7 +379,8 @@ impl Log {
     /// Puts the files in the state that [`Log::close`] leaves, but keeps the log open.
     pub(crate) fn sync_all(&mut self) -> Result<(), LogError> {
         let synced = self.sync_files();
-        // Even a failure may have left a snapshot, which a truncation must remove.
+        // Register the snapshot before checking the result: even a failed write may have left a
+        // file, which a truncation must remove.
         if !self.needs_producers() {
             self.producers.add_snapshot(self.log_end_offset());
         }
@@ -389,12 +397,13 @@ impl Log {
                 file.sync()
             })?;
         }
-        self.journaling.remove_links(&self.dir)?;
+        self.journaling.remove_markers(&self.dir)?;
         self.ensure_producer_state()?;
         self.epochs.mark_changed();
         let epochs = self.epochs.pending();
         self.derived.write_epochs(&epochs)?;
-        // With a snapshot, the next process would not ask its leader for the producer state.
+        // Write no snapshot while the leader's producer state is still missing: after a restart, a
+        // snapshot would keep the replica from asking for that state.
         if self.needs_producers() && !active(Mutant::MissingProducersSnapshotted) {
             return Ok(());
         }

@@ -1,5 +1,5 @@
-//! The writer's changes to a log's compaction marks: after a truncation, and when it replicates from
-//! a compacted leader (ADR 13).
+//! The writer's changes to a log's compaction marks: after a truncation, and when it replicates
+//! from a compacted leader (ADR 13).
 
 use ottla_types::{Offset, WallClockMs};
 
@@ -22,8 +22,8 @@ impl<'a> MarksFile<'a> {
         MarksFile { shared, derived }
     }
 
-    /// Prepares a log with the offsets `start..end` for batches read from a log with the marks
-    /// `source`. Returns false if the log must be discarded instead.
+    /// Prepares a follower's log, which has the offsets `start..end`, for batches from a leader
+    /// whose compaction marks are `source`. Returns false if the log must be discarded instead.
     pub(super) fn continue_from(
         self,
         source: CleanerMarks,

@@ -26,9 +26,9 @@ impl Log {
     ///
     /// # Errors
     /// After [`DiskError::NoSpace`] the log is unchanged or [detached](Log::is_detached). After
-    /// [`LogError::Corrupt`] it may have been truncated, and [`Log::damage`] reports the corruption.
-    /// An I/O error, or a lack of space to shorten a file, takes the log
-    /// directory offline. After [`DiskError::TooManyFiles`] the log may have been truncated; see
+    /// [`LogError::Corrupt`] it may have been truncated, and [`Log::damage`] reports the
+    /// corruption. An I/O error, or a lack of space to shorten a file, takes the log directory
+    /// offline. After [`DiskError::TooManyFiles`] the log may have been truncated; see
     /// [`Log::ensure_producer_state`].
     ///
     /// [`DiskError::NoSpace`]: crate::DiskError::NoSpace
@@ -98,8 +98,9 @@ impl Log {
             return Ok(false);
         }
         self.prepare_truncation(offset.min(truncated.end().offset))?;
-        let cut = self.segments.cut(at, truncated);
-        // Do this before any step that can fail, or later appends would count as flushed.
+        let dropped = self.segments.truncate_list(at, truncated);
+        // Lower the flushed offset before any step that can fail, or later appends would count as
+        // flushed.
         self.flushed.limit_offset(self.log_end_offset());
         let damage = self.reader().corruption();
         let damage = damage.filter(|damage| damage.offset < offset);
@@ -110,7 +111,8 @@ impl Log {
             // (guarantee `corruption-detected`).
             self.reader().keep_damage(damage);
         }
-        self.segments.truncate_files(&self.dir, &cut, position)?;
+        self.segments
+            .truncate_files(&self.dir, &dropped, position)?;
         self.truncate_derived_state(self.log_end_offset())?;
         Ok(true)
     }
@@ -123,7 +125,8 @@ impl Log {
     /// this call succeeds.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.dir.state().ensure_online()?;
-        // An electable replica may become the leader before it has its leader's producer state
+        // Record the producer ids before the batches are deleted: if this replica is electable, it
+        // may become the leader before it has received the producer state of the current leader
         // (guarantee `idempotent-writes`).
         if offset > Offset::ZERO && offset <= self.log_end_offset() {
             self.producers.record_unsaved(&self.dir, None)?;
@@ -131,14 +134,14 @@ impl Log {
         self.restart_at(offset)
     }
 
-    /// Returns whether a truncation or a quarantine has failed halfway. Until it is repeated, the log's
-    /// offsets describe records whose files are gone.
+    /// Returns whether a truncation or a quarantine has failed halfway. Until that operation is
+    /// repeated, the log's offsets describe records whose files are gone.
     pub fn is_detached(&self) -> bool {
         self.segments.is_detached()
     }
 
-    /// Returns the offset with which [`Log::truncate_fully_and_start_at`] must be repeated, if that is
-    /// what has left the log [detached](Log::is_detached).
+    /// If a failed [`Log::truncate_fully_and_start_at`] has left the log
+    /// [detached](Log::is_detached), returns the offset with which that call must be repeated.
     pub fn unfinished_restart(&self) -> Option<Offset> {
         match self.segments.detached()? {
             Detached::RestartAt(offset) => Some(offset),
@@ -146,11 +149,12 @@ impl Log {
         }
     }
 
-    /// Like [`Log::truncate_fully_and_start_at`], without the record of the producers, so that a failed
-    /// append can roll back on a full disk.
+    /// Like [`Log::truncate_fully_and_start_at`], but does not record the producer ids on disk, so
+    /// that a failed append can roll back on a full disk.
     fn restart_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.derived.swap.complete(self.dir.state())?;
-        // Batches below the log start offset go too, and a replay would create their segments again.
+        // Invalidate all journal entries, even those below the log start offset: a replay would
+        // create their deleted segments again.
         self.journaling.invalidate_from(&self.dir, Offset::ZERO)?;
         self.prepare_truncation(offset.min(self.start.offset()))?;
         self.segments
@@ -221,14 +225,15 @@ impl Log {
     pub(super) fn prepare_truncation(&mut self, offset: Offset) -> Result<(), LogError> {
         self.journaling.invalidate_from(&self.dir, offset)?;
         self.segments.prepare_truncation(&self.dir, offset)?;
-        // In flush mode `page` the checkpointed high watermark can exceed the flushed offset.
+        // For a topic without fsync, the checkpointed high watermark can exceed the flushed offset.
         let high_watermark = self.flushed.begin_truncation();
         if self.flushed.offset() > offset {
-            // Do this while a full disk can still stop the truncation.
+            // Save the producer state of deleted segments now, while a full disk can still stop the
+            // truncation without harm.
             self.rebuild().keep_deleted_producers(offset)?;
         } else if high_watermark <= offset {
-            // No checkpoint exceeds the offset, so no file is needed. This lets a failed append roll
-            // back on a full disk.
+            // No checkpoint exceeds the offset, so no `recovery-floor` file is needed. This lets a
+            // failed append roll back on a full disk.
             return Ok(());
         }
         Ok(self.flushed.lower_floor(&self.dir, offset)?)
@@ -240,8 +245,8 @@ impl Log {
         self.generation = self.dir.state().new_generation();
         self.derived.enter_generation(self.generation);
         self.shared.aborted.bump_version();
-        self.journaling.retire_link();
-        self.flushed.forget_commits();
+        self.journaling.retire_marker();
+        self.flushed.forget_journal_syncs();
         self.start.set_deletable_below(Offset::ZERO);
         self.producers.drop_pending_snapshots();
     }

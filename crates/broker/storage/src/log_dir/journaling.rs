@@ -14,7 +14,8 @@ use crate::log::{Commit, CommitDone};
 use crate::names;
 
 impl LogDir {
-    /// Enables the journal. Call it before opening a log. An existing journal is replayed either way.
+    /// Enables the journal. Call it before opening a log. An existing journal is replayed either
+    /// way.
     pub fn enable_journal(&mut self, config: JournalConfig) {
         let config = config.fitted_to(self.volume_bytes());
         self.journal = Arc::new(Journal::new(Arc::clone(&self.state), config));
@@ -24,23 +25,24 @@ impl LogDir {
         self.journal.stats()
     }
 
-    /// Runs the commits of many logs with one sync of the journal. `T` identifies each for the caller.
-    /// Calls may overlap.
+    /// Makes the appends of many logs durable with one journal sync. `T` identifies each log for
+    /// the caller. Calls may overlap.
     #[must_use]
     pub fn sync_journal<T>(
         &self,
-        commits: Vec<(T, Commit)>,
+        syncs: Vec<(T, Commit)>,
         now: MonotonicMs,
     ) -> Vec<(T, CommitDone)> {
-        let entries = Vec::from_iter(commits.iter().flat_map(|(_, commit)| &commit.entries));
-        // After a fatal error the directory is offline, which the logs then report.
+        let entries = Vec::from_iter(syncs.iter().flat_map(|(_, sync)| &sync.entries));
+        // Treat an error as "nothing is durable". A fatal error has taken the directory offline,
+        // which each log then reports.
         let durable = self.journal.write_and_sync(&entries, now).unwrap_or(0);
         let mut needed = 0;
-        let end = |(id, commit): (T, Commit)| {
-            needed += commit.entries.len();
-            (id, commit.end(needed <= durable))
+        let end = |(id, sync): (T, Commit)| {
+            needed += sync.entries.len();
+            (id, sync.end(needed <= durable))
         };
-        commits.into_iter().map(end).collect()
+        syncs.into_iter().map(end).collect()
     }
 
     /// Returns whether a sync of the journal, or the start of a flush, has created work for
@@ -53,7 +55,7 @@ impl LogDir {
     /// after log recovery, at least once per second, from one thread at a time.
     ///
     /// # Errors
-    /// A file cannot be written or synced. A transient error can be retried.
+    /// Fails if a file cannot be written or synced. A transient error can be retried.
     pub fn maintain_journal(&self, now: MonotonicMs) -> Result<bool, DiskError> {
         self.state.ensure_online()?;
         self.journal.end_replay();
@@ -81,7 +83,7 @@ impl LogDir {
     fn has_unreplayed_log(&self) -> Result<bool, DiskError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
-        let is_link = |file: &Entry| names::parse_journal_marker(&file.name).is_some();
+        let is_marker = |file: &Entry| names::parse_journal_marker(&file.name).is_some();
         let is_unopened = |entry: &&Entry| {
             let partition = names::parse_partition_dir(&entry.name);
             entry.is_directory
@@ -89,7 +91,7 @@ impl LogDir {
         };
         Ok(entries.iter().filter(is_unopened).any(|entry| {
             let files = state.files.list(&self.path().join(&entry.name));
-            files.map_or(true, |files| files.iter().any(is_link))
+            files.map_or(true, |files| files.iter().any(is_marker))
         }))
     }
 }

@@ -36,7 +36,7 @@ impl LogDir {
     /// readable topic id, are logged and skipped.
     ///
     /// # Errors
-    /// The directory cannot be listed, or file descriptors ran out.
+    /// Fails if the directory cannot be listed, or file descriptors ran out.
     pub fn list_partitions(&self) -> Result<Vec<(String, PartitionId)>, LogDirError> {
         Ok(self.find_partitions()?.partitions)
     }
@@ -93,8 +93,9 @@ impl LogDir {
     /// at startup, before opening any log. The partitions in `listed` are known to be complete.
     ///
     /// # Errors
-    /// The log directory cannot be listed, listing a partition fails with a transient error, or a
-    /// deletion fails with a permanent one. Directories that were marked before stay marked.
+    /// Fails if the log directory cannot be listed, listing a partition fails with a transient
+    /// error, or a deletion fails with a permanent one. Directories that were marked before stay
+    /// marked.
     pub fn delete_half_created(
         &self,
         listed: &[(String, PartitionId)],
@@ -134,7 +135,8 @@ impl LogDir {
                 tracing::info!(name = %entry.name, "deleting half-created empty partition");
                 match self.delete_partition(topic, partition) {
                     Ok(()) => found += 1,
-                    // The directory is empty, so a later startup can delete it.
+                    // Ignore a transient error: the directory is empty, so a later startup can
+                    // delete it.
                     Err(LogDirError::Disk(error)) if error.is_transient() => {
                         tracing::warn!(name = %entry.name, %error, "cannot delete half-created partition");
                     }
@@ -148,7 +150,8 @@ impl LogDir {
     /// Opens a partition's log, creating or recovering it as needed.
     ///
     /// # Errors
-    /// The directory belongs to another topic with the same name, or cannot be read or written.
+    /// Fails if the directory belongs to another topic with the same name, or cannot be read or
+    /// written.
     pub fn open_log(
         &self,
         topic: &str,
@@ -184,7 +187,8 @@ impl LogDir {
         Ok((key, reservation))
     }
 
-    /// `is_synced` says that the files are as after a clean shutdown.
+    /// Opens a log whose directory name is already reserved. `is_synced` means that its files are
+    /// as after a clean shutdown, so that recovery is skipped.
     pub(super) fn open_reserved(
         &self,
         topic: &str,
@@ -322,7 +326,7 @@ impl LogDir {
     /// which also makes the rename durable.
     ///
     /// # Errors
-    /// The directory cannot be changed.
+    /// Fails if the directory cannot be changed.
     pub(crate) fn delete_partition(
         &self,
         topic: &str,
@@ -373,7 +377,7 @@ impl LogDir {
     /// retry, because another topic of the same name is inspecting the directory.
     ///
     /// # Errors
-    /// The directory cannot be changed. A transient error can be retried.
+    /// Fails if the directory cannot be changed. A transient error can be retried.
     pub fn dispose(
         &self,
         topic: &str,
@@ -384,11 +388,11 @@ impl LogDir {
             match disposal {
                 Disposal::Delete => self.delete_partition(topic, id.partition)?,
                 Disposal::Retain(state) => {
-                    self.park_as_soft_deleted(topic, id, state)?;
+                    self.set_aside_as_soft_deleted(topic, id, state)?;
                     self.free_name(topic, id.partition);
                 }
                 Disposal::KeepAsStray => {
-                    self.park_as_stray(topic, id.partition)?;
+                    self.set_aside_as_stray(topic, id.partition)?;
                     self.free_name(topic, id.partition);
                     // Make the rename durable, because `ottla stray import` refers to the new name.
                     self.state.sync_dir(self.path())?;
@@ -426,7 +430,7 @@ impl LogDir {
     /// (guarantee `epoch-fencing`).
     ///
     /// # Errors
-    /// Another topic has reserved the name, or the directory cannot be modified.
+    /// Fails if another topic has reserved the name, or the directory cannot be modified.
     pub fn mark_as_stray(&self, topic: &str, id: PartitionId) -> Result<(), LogError> {
         if !names::is_topic_name(topic) {
             return Err(LogError::TopicName(topic.chars().take(256).collect()));
@@ -459,15 +463,15 @@ impl LogDir {
         if matches!(known, Some(bytes) if meta::decode_partition_metadata(&bytes).is_some()) {
             return Ok(()); // The directory has since been recreated with a topic id.
         }
-        self.park_without_marks(topic, partition, "no topic id")?;
+        self.set_aside_without_marks(topic, partition, "no topic id")?;
         Ok(state.sync_dir(self.path())?)
     }
 
     /// Removes the directories of deleted partitions and returns their number. May block for long.
     ///
     /// # Errors
-    /// The log directory is offline, or cannot be listed, synced or modified. What remains is still
-    /// marked as deleted, for a later call.
+    /// Fails if the log directory is offline, or cannot be listed, synced or modified. What remains
+    /// is still marked as deleted, for a later call.
     pub fn purge_deleted(&self) -> Result<usize, LogDirError> {
         self.state.ensure_online()?;
         let entries =
@@ -476,7 +480,7 @@ impl LogDir {
         let deleted = |entry: &&Entry| {
             entry.is_directory
                 && names::is_deleted_dir(&entry.name)
-                && !self.parking.unfinished.lock().contains(&entry.name)
+                && !self.set_aside_state.unfinished.lock().contains(&entry.name)
         };
         let mut purged = 0;
         for entry in entries.iter().filter(deleted) {

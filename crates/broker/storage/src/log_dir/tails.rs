@@ -2,9 +2,9 @@
 //! `safe-truncation`).
 //!
 //! # Invariants
-//! * A copy with its final name is complete and durable.
-//! * Its name depends only on the records, the kind and the log directory, so a copy of the same
-//!   kind that is repeated after a crash leaves one stray.
+//! * A copy that has its final name is complete and durable.
+//! * A copy's name depends only on the records, the kind and the log directory, so repeating the
+//!   copy after a crash leaves a single stray.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
@@ -15,7 +15,7 @@ use ottla_records::BatchHeader;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, StrayKind};
 
 use super::LogDir;
-use super::parked::{MARKS, Marks, Parked, ParkedDir};
+use super::set_aside::{MARKS, Marks, Parked, SetAsideDir};
 use crate::cleaner_marks::{CleanerCheckpoint, CleanerMarks};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, ReadError};
@@ -71,7 +71,8 @@ impl LogDir {
     /// Copies `tail` to a stray of this kind, and returns the name of its directory. Blocks.
     ///
     /// # Errors
-    /// The records cannot be read, or the copy would leave less than `free_bytes_min` on the disk.
+    /// Fails if the records cannot be read, or the copy would leave less than `free_bytes_min` on
+    /// the disk.
     pub fn set_aside(
         &self,
         tail: &LogTail,
@@ -102,13 +103,17 @@ impl LogDir {
             if space.usable_bytes < needed_bytes {
                 return Err(DiskError::NoSpace.into());
             }
-            // The next start removes what a crash leaves under this name.
+            // Write the copy under the name of a deleted directory, so that the next startup
+            // removes it after a crash.
             let temporary = names::deleted_dir(
                 &tail.topic,
                 tail.id.partition,
                 &files.new_id().simple().to_string(),
             );
-            self.parking.unfinished.lock().insert(temporary.clone());
+            self.set_aside_state
+                .unfinished
+                .lock()
+                .insert(temporary.clone());
             let unfinished = self.path().join(&temporary);
             let copy = || -> Result<(), SetAsideError> {
                 let state = &self.state;
@@ -121,7 +126,7 @@ impl LogDir {
             if copied.is_err() {
                 let _ = files.remove_dir_all(&unfinished);
             }
-            self.parking.unfinished.lock().remove(&temporary);
+            self.set_aside_state.unfinished.lock().remove(&temporary);
             copied?;
         }
         self.state.sync_dir(self.path())?;
@@ -134,7 +139,7 @@ impl LogDir {
         let mut hasher = DefaultHasher::new();
         (self.directory_id(), tail.id, &tail.offsets, tail.last_epoch).hash(&mut hasher);
         let reason = Parked::Stray(kind.id(hasher.finish()));
-        ParkedDir::new(&tail.topic, tail.id.partition, reason).name
+        SetAsideDir::new(&tail.topic, tail.id.partition, reason).name
     }
 
     fn write_tail(&self, tail: &LogTail, dir: &Path) -> Result<(), SetAsideError> {

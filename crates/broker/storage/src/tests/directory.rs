@@ -119,7 +119,7 @@ fn unclosed_log_prevents_the_clean_shutdown_marker() {
 }
 
 #[test]
-fn deleting_a_half_created_log_spares_its_successor() {
+fn deleting_a_half_created_log_spares_a_new_log_of_the_same_name() {
     let other = |n| PartitionId {
         topic_id: TopicId::new(Uuid::from_u128(n)).unwrap(),
         ..id()
@@ -330,7 +330,7 @@ fn deleted_partitions_checkpoints_are_ignored_after_two_restarts() {
     rig.append("new", 1);
     rig.flush();
     let kept = rig.contents();
-    let rig = rig.power_cut(2);
+    let rig = rig.power_loss(2);
     assert!(!rig.recovery.damaged_below_durable && !rig.recovery.checkpoint_ahead);
     assert_eq!(rig.contents(), kept);
 }

@@ -98,7 +98,7 @@ fn segments_after_a_torn_batch_are_removed() {
 }
 
 #[test]
-fn the_scan_begins_at_the_recovery_point() {
+fn the_recovery_scan_begins_at_the_recovery_point() {
     let mut rig = TestLog::new(LogConfig {
         segment_bytes: 1 << 20,
         ..config()
@@ -153,7 +153,7 @@ fn startup_replays_only_batches_after_the_snapshot() {
         rig = if round % 2 == 0 {
             rig.kill()
         } else {
-            rig.power_cut(u64::from(round.unsigned_abs()))
+            rig.power_loss(u64::from(round.unsigned_abs()))
         };
         assert_eq!(rig.log.producers(), producers, "idempotent-writes");
         if round % 2 == 0 {
@@ -261,7 +261,7 @@ fn well_formed_but_wrong_epoch_checkpoint_is_rebuilt() {
 }
 
 #[test]
-fn the_last_five_batches_survive_a_restart_of_either_kind() {
+fn the_last_five_batches_of_a_producer_survive_clean_and_unclean_restarts() {
     for clean in [true, false] {
         let mut rig = TestLog::new(config());
         for n in 0..9 {
@@ -327,7 +327,7 @@ fn leftover_files_are_removed_at_startup() {
 }
 
 #[test]
-fn an_unfinished_swap_is_finished() {
+fn recovery_completes_an_interrupted_compaction_swap() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 30);
     rig.flush();
@@ -353,7 +353,7 @@ fn log_ending_below_its_start_offset_is_reset() {
         // Nothing is flushed, so a power loss can leave the log ending below its start offset.
         rig.log.set_log_start_offset(offset(9)).unwrap();
         rig.dir.write_log_starts().unwrap();
-        let rig = rig.power_cut(seed);
+        let rig = rig.power_loss(seed);
         assert_eq!(rig.log.log_start_offset(), offset(9));
         let end = rig.log.log_end_offset();
         assert!(end >= offset(9) && rig.recovery.checkpoint_ahead == (end == offset(9)));

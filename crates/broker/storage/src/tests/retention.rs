@@ -66,7 +66,7 @@ fn segments_older_than_retention_ms_are_deleted() {
 }
 
 #[test]
-fn a_size_limit_explains_a_deletion_only_after_enough_growth() {
+fn a_log_is_past_size_retention_only_after_enough_growth() {
     let limited = LogConfig {
         retention_bytes: Some(100_000),
         ..config()
@@ -120,7 +120,7 @@ fn oldest_segments_beyond_retention_bytes_are_deleted() {
 }
 
 #[test]
-fn without_the_delete_policy_only_the_log_start_counts() {
+fn without_the_delete_policy_only_the_log_start_offset_deletes_segments() {
     let kept = LogConfig {
         retention_ms: Some(0),
         cleanup_delete: false,
@@ -195,7 +195,7 @@ fn interrupted_deletion_leaves_no_gap() {
             rig.files.set_faults(faults);
             let end = rig.log.log_end_offset();
             let _ = rig.log.apply_retention(WallClockMs(NOW.0 + 60_000), end);
-            let rig = rig.power_cut(seed);
+            let rig = rig.power_loss(seed);
             let found = rig.contents();
             assert!(!found.is_empty());
             assert_eq!(
@@ -209,7 +209,7 @@ fn interrupted_deletion_leaves_no_gap() {
 
 #[test]
 fn persisted_log_start_survives_a_crash_and_stale_checkpoints() {
-    for power_cut in [false, true] {
+    for power_loss in [false, true] {
         let (mut rig, all) = timed(config(), 60);
         rig.flush();
         let late = rig.marks(offset(60));
@@ -217,8 +217,8 @@ fn persisted_log_start_survives_a_crash_and_stale_checkpoints() {
         rig.dir.write_log_starts().unwrap();
         // Write a stale checkpoint, collected before the log start offset advanced.
         rig.dir.write_checkpoints(&[late]).unwrap();
-        let rig = if power_cut {
-            rig.power_cut(7)
+        let rig = if power_loss {
+            rig.power_loss(7)
         } else {
             rig.kill()
         };
@@ -404,7 +404,7 @@ fn a_refreshed_scrub_reads_every_byte_once() {
 }
 
 #[test]
-fn a_log_over_its_share_of_segments_rolls_only_by_size() {
+fn a_log_that_holds_early_rolls_rolls_only_by_size() {
     for (is_held, rolls) in [(false, true), (true, false)] {
         let mut rig = TestLog::new(crate::LogConfig {
             segment_index_bytes: 4,
@@ -465,7 +465,8 @@ fn a_retry_is_recognized_after_its_segment_is_deleted_and_the_power_fails() {
         appended.unwrap();
         rig.flush();
         assert!(rig.log.maybe_roll(WallClockMs(i64::MAX / 2)).unwrap());
-        // The snapshot of the roll is written, lost with the process, or still waiting.
+        // Cover three cases: the producer snapshot of the roll is written, lost with the process,
+        // or still waiting to be written.
         match seed % 3 {
             0 => rig.flush(),
             1 => rig = rig.kill(),
@@ -479,14 +480,14 @@ fn a_retry_is_recognized_after_its_segment_is_deleted_and_the_power_fails() {
         }
         rig.checkpoint();
 
-        let verdict = rig.power_cut(seed).log.check_sequence(&header);
+        let verdict = rig.power_loss(seed).log.check_sequence(&header);
         let is_duplicate = matches!(verdict, crate::SequenceVerdict::Duplicate { .. });
         assert!(is_duplicate, "seed {seed}: {verdict:?}");
     }
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_written_releases_only_a_waiting_deletion() {
+fn a_failed_snapshot_write_unblocks_only_the_deletion_that_was_waiting_for_it() {
     let mut rig = TestLog::new(LogConfig {
         segment_ms: 1,
         ..config()

@@ -92,7 +92,7 @@ fn data_appended_after_a_truncation_is_not_assumed_durable() {
             );
         }
         // The new batches are unflushed, so a power loss must leave a valid prefix of them.
-        let rig = rig.power_cut(seed);
+        let rig = rig.power_loss(seed);
         let found = rig.contents();
         assert!(found.len() >= 10, "seed {seed}");
         assert_eq!(found, all[..found.len()], "seed {seed}");
@@ -275,7 +275,7 @@ fn interrupted_truncation_leaves_a_prefix() {
             };
             rig.files.set_faults(faults);
             let done = rig.log.truncate_to(offset(31)).is_ok();
-            let rig = rig.power_cut(seed);
+            let rig = rig.power_loss(seed);
             let found = rig.contents();
             assert!(
                 found.len() >= 15,
@@ -305,7 +305,7 @@ fn a_high_watermark_from_before_a_truncation_does_not_cover_new_records() {
 }
 
 #[test]
-fn producer_state_that_corruption_cut_short_is_not_used() {
+fn producer_state_that_is_incomplete_because_of_corruption_is_not_used() {
     let mut rig = TestLog::new(LogConfig {
         index_interval_bytes: 1,
         ..LogConfig::default()
@@ -359,7 +359,7 @@ fn truncation_below_the_only_snapshot_keeps_the_producers_of_deleted_segments() 
         });
         let _ = rig.log.truncate_to(offset(3));
         if let Some(seed) = calls {
-            rig = rig.power_cut(seed);
+            rig = rig.power_loss(seed);
             rig.log.truncate_to(offset(3)).unwrap();
         }
         let verdict = |sequence, count| {
@@ -387,7 +387,7 @@ fn only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
     rig.log.truncate_fully_and_start_at(offset(3)).unwrap();
     let mut rig = rig.kill();
     assert!(rig.log.needs_producers());
-    // A log that could not be restarted must be restarted again first.
+    // A log whose full truncation failed must repeat it before it asks for the producer state.
     rig.files.set_faults(Faults {
         space_left: Some(0),
         ..Faults::default()
@@ -415,7 +415,7 @@ fn only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
 }
 
 #[test]
-fn adopted_state_does_not_expect_a_continuing_producer_to_start_at_zero() {
+fn producer_state_from_the_leader_does_not_expect_a_continuing_producer_to_start_at_zero() {
     let mut leader = TestLog::new(config());
     let marker = end_transaction_marker(0, ProducerId(7), ProducerEpoch::ZERO, true, 0);
     for batch in [idempotent(7, 0, 0, 1), marker] {

@@ -21,13 +21,14 @@ enum Entry {
 
 struct World {
     random: Seeded,
-    /// The leader is first. Followers copy only committed batches.
+    /// The replicas, with the leader first. Followers copy only committed batches.
     replicas: Vec<TestLog>,
     model: Vec<Entry>,
     high_watermark: i64,
     time_ms: i64,
     is_compacted: bool,
-    /// Without tombstones, only a removed marker can force a refill.
+    /// Whether the history has tombstones. Without them, only a removed transaction marker can
+    /// force a follower to re-replicate.
     has_tombstones: bool,
     rereplications: usize,
 }
@@ -175,7 +176,7 @@ impl World {
             return;
         }
         let _ = rig.log.begin_flush().map(crate::FlushJob::run);
-        let rig = self.replicas.remove(at).power_cut(self.random.draw());
+        let rig = self.replicas.remove(at).power_loss(self.random.draw());
         self.replicas.insert(at, rig);
     }
 
@@ -200,7 +201,7 @@ impl World {
         let rig = match self.random.below(3) {
             0 => rig.restart(),
             1 => rig.kill(),
-            _ => rig.power_cut(self.random.draw()),
+            _ => rig.power_loss(self.random.draw()),
         };
         self.replicas.insert(at, rig);
     }

@@ -1,5 +1,6 @@
-//! Stray partitions: logs that are neither assigned to this broker nor known to be deleted. The copy
-//! of a move that has stopped counts as one too, until the broker removes it (ADR 47).
+//! Stray partitions: logs that are neither assigned to this broker nor known to be deleted. The
+//! unfinished copy of a stopped move between disks also counts as a stray, until the broker removes
+//! it (ADR 47).
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use ottla_types::{
 };
 use uuid::Uuid;
 
-use super::{Parked, ParkedDir};
+use super::{Parked, SetAsideDir};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Access;
@@ -20,7 +21,8 @@ use crate::scan::{HeaderScan, LOOKUP_CHUNK, SCAN_CHUNK, ScanError};
 /// A partition directory that is neither assigned to this broker nor known to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stray {
-    /// The id in the directory's name, or one that is derived from it.
+    /// The id in the directory's name. For the copy of a stopped move, the id is derived from the
+    /// name.
     pub id: Uuid,
     pub directory: String,
     pub topic: String,
@@ -39,17 +41,18 @@ pub struct Stray {
 }
 
 impl Stray {
-    /// Returns what the name of a parked directory tells, or `None` if it is no stray.
-    fn named(parked: ParkedDir) -> Option<Stray> {
-        let Parked::Stray(id) = parked.reason else {
+    /// Fills in the fields that a set-aside directory's name provides. `None` if the directory is
+    /// not a stray.
+    fn named(set_aside: SetAsideDir) -> Option<Stray> {
+        let Parked::Stray(id) = set_aside.reason else {
             return None;
         };
         Some(Stray {
             id,
-            topic_id: names::parse_future_dir(&parked.name).map(|(_, copy)| copy.topic_id),
-            directory: parked.name,
-            topic: parked.topic,
-            partition: parked.partition,
+            topic_id: names::parse_future_dir(&set_aside.name).map(|(_, copy)| copy.topic_id),
+            directory: set_aside.name,
+            topic: set_aside.topic,
+            partition: set_aside.partition,
             ..Stray::default()
         })
     }
@@ -58,17 +61,17 @@ impl Stray {
 impl LogDir {
     /// Returns the cached number of stray partitions, without disk access.
     pub fn stray_count(&self) -> usize {
-        self.parking.index.lock().strays.len()
+        self.set_aside_state.index.lock().strays.len()
     }
 
     /// Returns whether the stray existed at the last change or count. It does not access the disk.
     pub fn had_stray(&self, id: Uuid) -> bool {
-        self.parking.index.lock().strays.contains(&id)
+        self.set_aside_state.index.lock().strays.contains(&id)
     }
 
     /// Like [`LogDir::stray_count`], for the strays of one kind.
     pub fn stray_count_of(&self, kind: StrayKind) -> usize {
-        self.parking
+        self.set_aside_state
             .index
             .lock()
             .strays
@@ -77,30 +80,30 @@ impl LogDir {
             .count()
     }
 
-    /// Sets the partitions whose copies are no strays, without disk access. Returns whether they
-    /// have changed.
+    /// Sets the partitions that are being moved to this directory, whose copies must not count as
+    /// strays. Returns whether the set has changed. Does not access the disk.
     pub fn set_moving_in(&self, ids: BTreeSet<PartitionId>) -> bool {
-        let mut moving_in = self.parking.moving_in.lock();
+        let mut moving_in = self.set_aside_state.moving_in.lock();
         std::mem::replace(&mut *moving_in, ids) != *moving_in
     }
 
     /// Counts the strays on disk, which an operator may have moved by hand.
     ///
     /// # Errors
-    /// The log directory cannot be listed. The previous count then stays.
+    /// Fails if the log directory cannot be listed. The previous count then stays.
     pub fn recount_strays(&self) -> Result<usize, DiskError> {
-        let _changing = self.parking.changing.lock();
+        let _changing = self.set_aside_state.changing.lock();
         Ok(self.find_strays()?.len())
     }
 
     /// Describes every stray, sorted by name. Reads the tail of each and changes nothing.
     ///
     /// # Errors
-    /// The log directory cannot be listed. A stray that cannot be read is returned with its `error`
-    /// set.
+    /// Fails if the log directory cannot be listed. A stray that cannot be read is returned with
+    /// its `error` set.
     pub fn list_strays(&self) -> Result<Vec<Stray>, DiskError> {
         let found = {
-            let _changing = self.parking.changing.lock();
+            let _changing = self.set_aside_state.changing.lock();
             self.find_strays()?
         };
         let mut strays = Vec::from_iter(found.into_iter().filter_map(Stray::named));
@@ -111,8 +114,9 @@ impl LogDir {
         Ok(strays)
     }
 
-    /// Returns whether a stray has records, and both they and their files are older than `cutoff`.
-    /// Whatever cannot be read counts as newer. Blocks.
+    /// Returns whether a stray has segment files, and both their record timestamps and their
+    /// modification times are older than `cutoff`. A file that cannot be read counts as newer.
+    /// Blocks on the disk.
     pub fn is_stray_older(&self, stray: &Stray, cutoff: WallClockMs) -> bool {
         let dir = self.path().join(&stray.directory);
         let is_older = |name: &str| {
@@ -138,8 +142,8 @@ impl LogDir {
     /// Does nothing if the stray does not exist, as on a follower or after a completed import.
     ///
     /// # Errors
-    /// Another topic has the directory name, or the disk fails. The log must not be opened then,
-    /// because that would create an empty one.
+    /// Fails if another topic has the directory name, or the disk fails. The log must not be opened
+    /// then, because that would create an empty log.
     pub fn import_stray(
         &self,
         stray_id: Uuid,
@@ -147,32 +151,33 @@ impl LogDir {
         id: PartitionId,
     ) -> Result<(), LogError> {
         self.with_free_name(topic, id, || {
-            let claim = self.claim_parked(&[Parked::Stray(stray_id)])?;
+            let claim = self.claim_set_aside(&[Parked::Stray(stray_id)])?;
             if let Some(stray) = claim.dirs.first() {
-                self.unpark(stray, topic, id)?;
+                self.adopt_as_partition(stray, topic, id)?;
             }
             Ok(())
         })
     }
 
-    /// Parks the directory of a partition that is not open, with its checkpointed offsets.
-    pub(in crate::log_dir) fn park_as_stray(
+    /// Renames the directory of a partition that is not open to a stray, and saves its checkpointed
+    /// offsets in it.
+    pub(in crate::log_dir) fn set_aside_as_stray(
         &self,
         topic: &str,
         partition: PartitionIndex,
     ) -> Result<(), DiskError> {
         self.save_marks(self.marks_of(topic, partition), partition)?;
-        self.park_without_marks(topic, partition, "neither assigned nor deleted")
+        self.set_aside_without_marks(topic, partition, "neither assigned nor deleted")
     }
 
-    /// Parks the directory of a partition that is not open as a stray, and logs `cause`.
-    pub(in crate::log_dir) fn park_without_marks(
+    /// Renames the directory of a partition that is not open to a stray, and logs `cause`.
+    pub(in crate::log_dir) fn set_aside_without_marks(
         &self,
         topic: &str,
         partition: PartitionIndex,
         cause: &str,
     ) -> Result<(), DiskError> {
-        let _changing = self.parking.changing.lock();
+        let _changing = self.set_aside_state.changing.lock();
         let from = self.partition_path(topic, partition);
         self.detach_from_journal(&from)?;
         self.move_to_stray(&from, topic, partition, cause)

@@ -10,23 +10,23 @@ use ottla_types::{Offset, PartitionId, PartitionIndex};
 
 use crate::{
     context::MirrorError,
-    source::{Listing, Mark, Partitions, Source, is_data},
+    source::{Listing, OffsetKind, Partitions, Source, is_data},
 };
 
 const FETCH_BYTES: i32 = 1 << 20;
 const GROUPS_MAX: usize = 100;
 
-/// What the source's groups have done since the promotion.
+/// Tracks the offset commits that consumer groups have made on the source since the promotion.
 #[derive(Default)]
-pub(crate) struct Aftermath {
+pub(crate) struct SourceActivity {
     /// How far each partition of `__consumer_offsets` has been read.
     positions: BTreeMap<i32, Offset>,
-    /// Those that have committed an offset of a promoted topic.
+    /// The groups that have committed an offset for a promoted topic on the source.
     groups: BTreeSet<String>,
 }
 
-impl Aftermath {
-    /// Reports the records, topics and commits that only the source has.
+impl SourceActivity {
+    /// Adds to `problems` the records, topics and offset commits that exist only on the source.
     pub(crate) async fn report(
         &mut self,
         source: &Source,
@@ -35,7 +35,7 @@ impl Aftermath {
         problems: &mut Vec<String>,
     ) -> Result<(), MirrorError> {
         let listing = source.list(&[]).await?;
-        problems.extend(stray_writes(source, &listing, image, mirror).await?);
+        problems.extend(uncopied_writes(source, &listing, image, mirror).await?);
         let was_promoted = |id| mirror.promoted.contains(&id);
         let new = listing.topics.iter().filter(|(name, topic)| {
             is_data(name) && image.topic(name).is_none() && !topic.id.is_some_and(was_promoted)
@@ -48,7 +48,9 @@ impl Aftermath {
         read
     }
 
-    /// Reads one more fetch of each partition. A transaction's offsets show through its records.
+    /// Reads the next batches of each partition of the source's `__consumer_offsets`, and notes the
+    /// groups that commit offsets for promoted topics. Transactional offset commits are not tracked
+    /// here, because the records that their transactions write are reported instead.
     async fn read_commits(
         &mut self,
         source: &Source,
@@ -72,7 +74,7 @@ impl Aftermath {
                 .iter()
                 .filter_map(|id| image.topic_name(*id)),
         );
-        for (index, end) in source.offsets(&listing.led(&all), Mark::End).await? {
+        for (index, end) in source.offsets(&listing.led(&all), OffsetKind::End).await? {
             let copied = mirror
                 .offsets_ends
                 .get(index.unsigned_abs() as usize)
@@ -106,8 +108,8 @@ impl Aftermath {
     }
 }
 
-/// Returns a problem for each promoted topic that has more records on the source.
-async fn stray_writes(
+/// Returns a problem for each promoted topic that has records on the source which were not copied.
+async fn uncopied_writes(
     source: &Source,
     listing: &Listing,
     image: &Image,
@@ -129,7 +131,7 @@ async fn stray_writes(
         }
     }
     let mut surplus = BTreeMap::<_, i64>::new();
-    for (id, end) in source.offsets(&listing.led(&all), Mark::End).await? {
+    for (id, end) in source.offsets(&listing.led(&all), OffsetKind::End).await? {
         let copied = image
             .partition(id)
             .and_then(|record| Some(record.inherited().promotion.as_ref()?.bounds.end));

@@ -1,14 +1,15 @@
 //! The logs of deleted topics that can still be undeleted (guarantee `complete-undelete`).
 //!
-//! # Invariants
-//! * A retained log is intact only if its segments have the size that was recorded at the deletion.
+//! # Invariant
+//! A soft-deleted log is intact only if its segments have the size that was recorded at the
+//! deletion.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
-use super::{Parked, ParkedDir, SoftDeletedLog};
+use super::{Parked, SetAsideDir, SoftDeletedLog};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Access;
@@ -17,38 +18,45 @@ use crate::log_dir::removals::{FinalState, UNDELETED};
 use crate::names;
 
 impl LogDir {
-    /// Finds the retained logs on disk. Call it at startup, before opening any log.
+    /// Finds the soft-deleted logs on disk. Call it at startup, before opening any log.
     ///
     /// # Errors
-    /// The log directory cannot be listed, or the marks of a retained log cannot be read. The logs
-    /// found until then stay loaded.
+    /// Fails if the log directory cannot be listed, or the saved offsets of a soft-deleted log
+    /// cannot be read. The logs found until then stay loaded.
     pub fn load_soft_deleted(&self) -> Result<(), DiskError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
-        for parked in self.parked_among(&entries) {
-            if let Parked::SoftDeleted(id) = parked.reason {
-                let marks = self.read_marks(&self.path().join(&parked.name))?;
-                let log =
-                    SoftDeletedLog::new(&parked.topic, marks.and_then(|marks| marks.soft_deleted));
-                self.parking.index.lock().soft_deleted.insert(id, log);
+        for set_aside in self.set_aside_among(&entries) {
+            if let Parked::SoftDeleted(id) = set_aside.reason {
+                let marks = self.read_marks(&self.path().join(&set_aside.name))?;
+                let log = SoftDeletedLog::new(
+                    &set_aside.topic,
+                    marks.and_then(|marks| marks.soft_deleted),
+                );
+                self.set_aside_state
+                    .index
+                    .lock()
+                    .soft_deleted
+                    .insert(id, log);
             }
         }
         Ok(())
     }
 
-    /// Calls `read` with the retained logs, without disk access.
+    /// Calls `read` with the soft-deleted logs, without disk access.
     pub fn with_soft_deleted<T>(
         &self,
         read: impl FnOnce(&BTreeMap<PartitionId, SoftDeletedLog>) -> T,
     ) -> T {
-        read(&self.parking.index.lock().soft_deleted)
+        read(&self.set_aside_state.index.lock().soft_deleted)
     }
 
-    /// Returns whether the partition has a retained log whose files are as they were at the deletion.
+    /// Returns whether the partition has a soft-deleted log whose files are as they were at the
+    /// deletion.
     pub fn is_soft_deleted_intact(&self, id: PartitionId) -> bool {
-        let parked = self.parking.index.lock().find_soft_deleted(id);
-        parked.is_some_and(|parked| {
-            let dir = self.path().join(parked.name);
+        let set_aside = self.set_aside_state.index.lock().find_soft_deleted(id);
+        set_aside.is_some_and(|set_aside| {
+            let dir = self.path().join(set_aside.name);
             let owner = self.topic_id_in(&dir);
             owner.is_ok_and(|owner| owner == Some(id.topic_id))
                 && self.has_saved_size(&dir).unwrap_or(false)
@@ -63,62 +71,63 @@ impl LogDir {
         Ok(self.topic_id_in(&self.partition_path(topic, id.partition))? == Some(id.topic_id))
     }
 
-    /// Makes a retained log the partition's directory again. Call it before [`LogDir::open_log`].
-    /// Does nothing if there is none. A log that is not intact is left out, and becomes a stray.
-    /// The log records that no removal up to leader epoch `current` applies to it.
+    /// Undeletes a partition: renames its soft-deleted log, if there is one, to the partition's
+    /// directory. Call it before [`LogDir::open_log`]. A log that is not intact becomes a stray
+    /// instead. The restored log records that no deletion up to leader epoch `current` applies to
+    /// it.
     ///
     /// # Errors
-    /// Another topic has the directory name, another thread is changing the retained log, or the disk
-    /// fails. The log must not be opened then.
+    /// Fails if another topic has the directory name, another thread is changing the soft-deleted
+    /// log, or the disk fails. The log must not be opened then.
     pub fn restore_soft_deleted(
         &self,
         topic: &str,
         id: PartitionId,
         current: LeaderEpoch,
     ) -> Result<(), LogError> {
-        let claim = self.claim_parked(&[Parked::SoftDeleted(id)])?;
+        let claim = self.claim_set_aside(&[Parked::SoftDeleted(id)])?;
         if claim.has_skipped_busy {
             return Err(DiskError::Busy.into());
         }
-        let Some(parked) = claim.dirs.first() else {
+        let Some(set_aside) = claim.dirs.first() else {
             return Ok(());
         };
         self.with_free_name(topic, id, || {
-            let is_intact = self.has_saved_size(&self.path().join(&parked.name))?;
-            if is_intact && self.unpark(parked, topic, id)? {
+            let is_intact = self.has_saved_size(&self.path().join(&set_aside.name))?;
+            if is_intact && self.adopt_as_partition(set_aside, topic, id)? {
                 return Ok(self.record_return(topic, id.partition, current, UNDELETED)?);
             }
-            Ok(self.end_retention(parked)?)
+            Ok(self.make_stray(set_aside)?)
         })
     }
 
-    /// Turns a retained log into a stray. Does nothing if there is none, or while another thread is
-    /// restoring or deleting it.
+    /// Turns a soft-deleted log into a stray. Does nothing if there is no such log, or while
+    /// another thread is restoring or deleting it.
     ///
     /// # Errors
-    /// The log directory cannot be changed. The call can be repeated.
+    /// Fails if the log directory cannot be changed. The call can be repeated.
     pub fn keep_soft_deleted_as_stray(&self, id: PartitionId) -> Result<(), DiskError> {
         self.state.ensure_online()?;
-        let claim = self.claim_parked(&[Parked::SoftDeleted(id)])?;
+        let claim = self.claim_set_aside(&[Parked::SoftDeleted(id)])?;
         claim
             .dirs
             .iter()
-            .try_for_each(|parked| self.end_retention(parked))
+            .try_for_each(|set_aside| self.make_stray(set_aside))
     }
 
-    /// Turns a claimed retained log into a stray.
-    fn end_retention(&self, parked: &ParkedDir) -> Result<(), DiskError> {
+    /// Turns a claimed soft-deleted log into a stray.
+    fn make_stray(&self, set_aside: &SetAsideDir) -> Result<(), DiskError> {
         self.state.ensure_online()?;
-        self.move_out(parked, |from| {
-            let _changing = self.parking.changing.lock();
+        self.move_out(set_aside, |from| {
+            let _changing = self.set_aside_state.changing.lock();
             let cause = "the log of a deleted topic is neither purged nor usable";
-            self.move_to_stray(from, &parked.topic, parked.partition, cause)
+            self.move_to_stray(from, &set_aside.topic, set_aside.partition, cause)
         })
     }
 
-    /// Parks a partition's directory. After a power loss that undoes the rename, startup finds the
-    /// partition and retains it again.
-    pub(in crate::log_dir) fn park_as_soft_deleted(
+    /// Renames a partition's directory to a soft-deleted directory. If a power loss undoes the
+    /// rename, startup finds the partition and soft-deletes it again.
+    pub(in crate::log_dir) fn set_aside_as_soft_deleted(
         &self,
         topic: &str,
         id: PartitionId,
@@ -126,7 +135,8 @@ impl LogDir {
     ) -> Result<(), DiskError> {
         let state = &self.state;
         let from = self.partition_path(topic, id.partition);
-        // Only a directory that was copied by hand can have left an earlier one.
+        // Turn an earlier soft-deleted log of this partition into a stray. It can exist only if a
+        // directory was copied by hand.
         self.keep_soft_deleted_as_stray(id)?;
         self.detach_from_journal(&from)?;
         for entry in check_partition_read("list", &from, state.files.list(&from))? {
@@ -140,7 +150,8 @@ impl LogDir {
         if final_state.is_some_and(|state| state.high_watermark == Offset::ZERO)
             && self.is_unwritten(topic, id.partition)
         {
-            // Without a segment it would not count as intact, which a full disk may also cause.
+            // Create an empty segment, because a log without a segment does not count as intact. On
+            // a full disk, the log stays without one.
             let path = from.join(names::segment_file(Offset::ZERO, names::LOG));
             match state.check_read("create", &path, state.files.open(&path, Access::Create)) {
                 Ok(_) | Err(DiskError::NoSpace) => {}
@@ -153,9 +164,13 @@ impl LogDir {
         self.save_marks(marks, id.partition)?;
         let to = self
             .path()
-            .join(ParkedDir::new(topic, id.partition, Parked::SoftDeleted(id)).name);
+            .join(SetAsideDir::new(topic, id.partition, Parked::SoftDeleted(id)).name);
         state.check_read("rename", &from, state.files.rename(&from, &to))?;
-        self.parking.index.lock().soft_deleted.insert(id, log);
+        self.set_aside_state
+            .index
+            .lock()
+            .soft_deleted
+            .insert(id, log);
         Ok(())
     }
 
