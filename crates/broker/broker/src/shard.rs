@@ -360,7 +360,7 @@ impl Shard {
                 for (id, done) in done {
                     if self.member == Member::Home || self.slots.hosted(id).is_some() {
                         self.with(id, |partition, env| {
-                            partition.on_committed(env, now, &done, micros)
+                            partition.on_journal_synced(env, now, &done, micros)
                         });
                     } else {
                         self.handle(now, Input::PartitionJournaled { id, done, micros });
@@ -368,7 +368,7 @@ impl Shard {
                 }
             }
             Input::PartitionJournaled { id, done, micros } => self.with(id, |partition, env| {
-                partition.on_committed(env, now, &done, micros)
+                partition.on_journal_synced(env, now, &done, micros)
             }),
             Input::IsrResponse {
                 id,

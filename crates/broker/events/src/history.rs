@@ -226,7 +226,7 @@ mod tests {
     use crate::{Subject, pool::POOL_BYTES};
 
     #[test]
-    fn a_flood_of_events_evicts_only_its_own() {
+    fn one_tenants_flood_of_events_evicts_only_that_tenants_events() {
         let events = Events::new(BrokerId(1));
         let event = |kind, name: &str| Event {
             kind,

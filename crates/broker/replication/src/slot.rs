@@ -103,7 +103,7 @@ pub enum Removal {
     /// epoch.
     DeleteUnlessNewer(LeaderEpoch),
     /// Set the directory aside as soft-deleted, for a possible undelete.
-    Retain,
+    SoftDelete,
     /// Set the directory aside as a stray, until an operator imports or purges it.
     KeepAsStray,
     /// Leave the directory in place, because the replica is assigned to this broker again.
@@ -251,7 +251,7 @@ impl<H, P, C> Slots<H, P, C> {
             // Set the log aside even if its topic has already been undeleted, because restoring it
             // from there records the undelete on disk (guarantee `no-unrequested-deletion`).
             (_, Placement::SoftDeleted) | (Remains::SoftDeleted, Placement::Assigned(_)) => {
-                Removal::Retain
+                Removal::SoftDelete
             }
             // Postpone the decision. An offline replica is not opened, so cancelling the removal
             // would lose track of the directory.

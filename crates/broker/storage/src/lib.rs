@@ -73,12 +73,12 @@ pub use error::{
 pub use files::{Access, DiskSpace, Entry, File, Files, IoCounts, Lock, OsFiles, RemovedFile};
 pub use journal::JournalStats;
 pub use log::{
-    Appended, Commit, CommitDone, CountsWhen, DeletedSegment, FlushDone, FlushJob, Log, OldPages,
-    Recovery, Retention,
+    Appended, CountsWhen, DeletedSegment, FlushDone, FlushJob, JournalSyncDone, JournalSyncRequest,
+    Log, OldPages, Recovery, Retention,
 };
 pub use log_dir::{
-    DirOwner, Disposal, FinalState, LogCopy, LogDir, LogTail, OpenedDir, Parked, PartitionMarks,
-    SetAsideError, SoftDeletedLog, Stray, check_formats,
+    DirOwner, Disposal, FinalState, LogCopy, LogDir, LogTail, OpenedDir, PartitionMarks,
+    SetAsideError, SetAsideId, SoftDeletedLog, Stray, check_formats,
 };
 pub use nonblocking::without_waiting;
 pub use producers::{ActiveProducer, PRODUCER_BYTES, SequenceVerdict};

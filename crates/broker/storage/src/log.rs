@@ -72,7 +72,7 @@ mod view;
 
 pub use append::Appended;
 pub use flush::{FlushDone, FlushJob};
-pub use journal_sync::{Commit, CommitDone};
+pub use journal_sync::{JournalSyncDone, JournalSyncRequest};
 pub use open::Recovery;
 pub(crate) use open_inputs::{Marks, OpenLog};
 pub use page_cache::OldPages;

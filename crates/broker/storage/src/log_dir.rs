@@ -48,7 +48,7 @@ pub use copy::LogCopy;
 pub use level::check_formats;
 pub use owner::DirOwner;
 pub use removals::{Disposal, FinalState};
-pub use set_aside::{Parked, SoftDeletedLog, Stray};
+pub use set_aside::{SetAsideId, SoftDeletedLog, Stray};
 pub use tails::{LogTail, SetAsideError};
 
 use checkpoints::Checkpoints;

@@ -144,7 +144,7 @@ impl MemFiles {
 
     /// Returns the file system after a power loss. `seed` selects which unsynced changes survive.
     #[must_use]
-    pub fn after_power_cut(&self, seed: u64) -> MemFiles {
+    pub fn after_power_loss(&self, seed: u64) -> MemFiles {
         let mut seeded = Seeded(seed);
         let inner = self.inner.lock();
         let mut names = inner.names_after_power_loss(&mut seeded);

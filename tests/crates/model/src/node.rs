@@ -174,7 +174,8 @@ impl Node {
                 }
             }
             Input::Flush => {
-                (self.durable, self.flushed) = (self.log.len(), self.log.len());
+                self.durable = self.log.len();
+                self.flushed = self.log.len();
                 replica.on_log(NOW, self.marks(), &mut effects);
             }
             Input::Flushed {

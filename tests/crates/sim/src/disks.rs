@@ -69,7 +69,7 @@ impl Disk {
     /// Returns a crash-consistent copy, on a disk without faults.
     pub(crate) fn snapshot(&self, rng: &mut Rng) -> Disk {
         Disk {
-            files: self.files.after_power_cut(rng.draw()),
+            files: self.files.after_power_loss(rng.draw()),
             faults: Faults::default(),
             fills_at_roll: false,
             ..self.clone()

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use ottla_metadata::{Command, Deletion, Image, IntactLogs};
-use ottla_storage::{Disposal, LogDir, LogDirError, Parked};
+use ottla_storage::{Disposal, LogDir, LogDirError, SetAsideId};
 use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex, TopicId};
 
 use crate::{
@@ -200,8 +200,8 @@ fn remove_ended(disk: usize, log_dir: &LogDir, shared: &Shared) -> Result<(), Lo
             .get(id)
             .is_some_and(|handle| handle.disk() != disk);
         match disposal(&image, id, shared.config.broker_id, is_elsewhere) {
-            None | Some(Disposal::Retain(_)) => {}
-            Some(Disposal::Delete) => log_dir.delete_parked(&[Parked::SoftDeleted(id)])?,
+            None | Some(Disposal::SoftDelete(_)) => {}
+            Some(Disposal::Delete) => log_dir.delete_set_aside(&[SetAsideId::SoftDeleted(id)])?,
             Some(Disposal::KeepAsStray) => log_dir.keep_soft_deleted_as_stray(id)?,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use ottla_storage::{LogDir, LogDirError, Parked, Stray};
+use ottla_storage::{LogDir, LogDirError, SetAsideId, Stray};
 use ottla_types::{StrayKind, WallClockMs};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -111,9 +111,9 @@ impl BrokerHandle {
         if let Some(stray) = importing {
             return Err(StrayError::Importing(stray));
         }
-        let strays = Vec::from_iter(ids.into_iter().map(Parked::Stray));
+        let strays = Vec::from_iter(ids.into_iter().map(SetAsideId::Stray));
         let purge = move |log_dir: &LogDir| {
-            log_dir.delete_parked(&strays)?;
+            log_dir.delete_set_aside(&strays)?;
             log_dir.purge_deleted()
         };
         self.on_log_dirs(purge).await.map(drop)

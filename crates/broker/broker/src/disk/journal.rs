@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tracing::warn;
 
-use ottla_storage::Commit;
+use ottla_storage::JournalSyncRequest;
 use ottla_types::PartitionId;
 
 use crate::{
@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// One sync of a disk's journal, which makes the recent appends of a shard's partitions durable.
 pub(crate) struct JournalSync {
-    pub(crate) commits: Vec<(PartitionId, Commit)>,
+    pub(crate) requests: Vec<(PartitionId, JournalSyncRequest)>,
     /// Whether this sync began while another sync of the same shard and disk was in flight.
     pub(crate) overlaps: bool,
     /// When this sync began, in microseconds of [`Clock::micros`].
@@ -44,7 +44,7 @@ impl JournalSync {
         disk.budget.on_awaited_sync(begun);
         let done = disk
             .flushes
-            .during(now, || disk.log_dir.sync_journal(self.commits, now));
+            .during(now, || disk.log_dir.sync_journal(self.requests, now));
         disk.wake_journal();
         Input::Journaled {
             disk: disk.number,

@@ -10,8 +10,8 @@ use ottla_metadata::Changed;
 use ottla_records::BatchHeader;
 use ottla_replication::{FollowerReport, FrameHeader, IsrProposal, IsrResponse};
 use ottla_storage::{
-    ActiveProducer, CleanError, CleanPass, CleanStep, CleanerMarks, CommitDone, FlushDone, Log,
-    LogCopy, LogDirError, PartitionMarks, ReadError, Recovery,
+    ActiveProducer, CleanError, CleanPass, CleanStep, CleanerMarks, FlushDone, JournalSyncDone,
+    Log, LogCopy, LogDirError, PartitionMarks, ReadError, Recovery,
 };
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
@@ -231,14 +231,14 @@ pub(crate) enum Input {
     /// The shard's sync of a disk's journal ended, with these results.
     Journaled {
         disk: usize,
-        done: Vec<(PartitionId, CommitDone)>,
+        done: Vec<(PartitionId, JournalSyncDone)>,
         overlapped: bool,
         micros: u64,
     },
     /// The result of a journal sync for one partition that has since been handed to another shard.
     PartitionJournaled {
         id: PartitionId,
-        done: CommitDone,
+        done: JournalSyncDone,
         micros: u64,
     },
     /// An ISR proposal got a response from the controller or timed out.

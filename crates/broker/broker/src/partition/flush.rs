@@ -1,7 +1,7 @@
 //! Log flushing with group commit: one flush per log is in flight, and the next starts when it
 //! completes. Journal syncs do not wait for a flush in flight.
 
-use ottla_storage::{Commit, FlushDone, Log, LogError};
+use ottla_storage::{FlushDone, JournalSyncRequest, Log, LogError};
 use ottla_types::{FlushMode, MonotonicMs};
 
 use super::log::LocalLog;
@@ -126,17 +126,21 @@ impl FlushState {
 
     /// Returns this log's part of the shard's next journal sync. If the appends can no longer go
     /// through the journal, starts a segment flush instead and returns `None`.
-    pub(super) fn begin_commit(&mut self, env: &Env, log: &mut LocalLog) -> Option<Commit> {
+    pub(super) fn begin_journal_sync(
+        &mut self,
+        env: &Env,
+        log: &mut LocalLog,
+    ) -> Option<JournalSyncRequest> {
         self.awaits_journal = false;
-        let commit = log.get_mut()?.begin_commit();
-        match commit {
+        let request = log.get_mut()?.begin_journal_sync();
+        match request {
             Some(_) => log
                 .disk()
                 .flushed_bytes
                 .add_len(std::mem::take(&mut self.new_bytes)),
             None => self.start(env, log),
         }
-        commit
+        request
     }
 
     pub(super) fn on_flushed(

@@ -4,8 +4,8 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use ottla_storage::{
-    CleanError, CleanPass, CleanPlan, CleanStep, Commit, CommitDone, DeletedSegment, FlushDone,
-    Log, LogCopy, LogDirError, LogError,
+    CleanError, CleanPass, CleanPlan, CleanStep, DeletedSegment, FlushDone, JournalSyncDone,
+    JournalSyncRequest, Log, LogCopy, LogDirError, LogError,
 };
 use ottla_types::{ClusterTime, FlushMode, MonotonicMs, Offset, TimeBounds};
 
@@ -35,14 +35,20 @@ impl Partition {
 
     /// Returns this log's part of the shard's next journal sync. If the appends can no longer go
     /// through the journal, starts a segment flush instead and returns `None`.
-    pub(crate) fn begin_commit(&mut self, env: &Env) -> Option<Commit> {
-        self.flush.begin_commit(env, &mut self.log)
+    pub(crate) fn begin_journal_sync(&mut self, env: &Env) -> Option<JournalSyncRequest> {
+        self.flush.begin_journal_sync(env, &mut self.log)
     }
 
-    pub(crate) fn on_committed(&mut self, env: &Env, now: Now, done: &CommitDone, micros: u64) {
+    pub(crate) fn on_journal_synced(
+        &mut self,
+        env: &Env,
+        now: Now,
+        done: &JournalSyncDone,
+        micros: u64,
+    ) {
         env.metrics.log_flushes.inc();
         env.metrics.log_flush_micros.add(micros);
-        match self.log.get_mut().map(|log| log.on_committed(done)) {
+        match self.log.get_mut().map(|log| log.on_journal_synced(done)) {
             None => {}
             Some(Ok(())) => self.on_durable(env, now),
             Some(Err(error)) => self.on_log_error(env, &error),

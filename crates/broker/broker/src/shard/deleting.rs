@@ -63,7 +63,7 @@ impl Removal {
             slot::Removal::DeleteUnlessNewer(epoch) => {
                 Some(log_dir.disposal_after(&self.topic, self.id.partition, epoch)?)
             }
-            slot::Removal::Retain => Some(Disposal::Retain(self.closed.final_state)),
+            slot::Removal::SoftDelete => Some(Disposal::SoftDelete(self.closed.final_state)),
             slot::Removal::KeepAsStray => Some(Disposal::KeepAsStray),
             slot::Removal::Cancel => None,
         })

@@ -76,15 +76,15 @@ impl Shard {
                 let partition = self.slots.hosted_mut(id);
                 let partition =
                     partition.filter(|partition| partition.disk().number == disk.number)?;
-                Some((id, partition.begin_commit(&self.env)?))
+                Some((id, partition.begin_journal_sync(&self.env)?))
             };
             let count = queue.unsynced.len();
-            let mut commits = Vec::with_capacity(count);
-            commits.extend(queue.unsynced.drain(..).filter_map(begin));
+            let mut requests = Vec::with_capacity(count);
+            requests.extend(queue.unsynced.drain(..).filter_map(begin));
             queue.unsynced.shrink_to(count.max(KEPT_CAPACITY));
-            if !commits.is_empty() {
+            if !requests.is_empty() {
                 return Some(JournalSync {
-                    commits,
+                    requests,
                     overlaps: queue.syncs.begin(clock.now()),
                     begun: clock.micros(),
                     disk: Arc::clone(disk),

@@ -178,7 +178,7 @@ fn a_log_takes_no_appends_while_its_flush_queues_for_the_disk() {
 }
 
 #[test]
-fn abandoned_requests_hold_no_more_than_the_budget() {
+fn batches_of_abandoned_requests_hold_no_more_memory_than_the_budget() {
     let mut rig = with_full_window();
     for sequence in 2..50 {
         drop(rig.produce([batch(id(1, 0), (7, sequence))]));

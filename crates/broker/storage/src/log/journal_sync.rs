@@ -19,23 +19,23 @@ use crate::journal::JournalEntry;
 /// One log's share of a journal sync: the appends that [`crate::LogDir::sync_journal`] makes
 /// durable.
 #[derive(Debug)]
-pub struct Commit {
+pub struct JournalSyncRequest {
     generation: u64,
     up_to: Offset,
     pub(crate) entries: Vec<JournalEntry>,
 }
 
-/// The result of a journal sync for one log, to be passed to [`Log::on_committed`].
+/// The result of a journal sync for one log, to be passed to [`Log::on_journal_synced`].
 #[derive(Debug)]
-pub struct CommitDone {
+pub struct JournalSyncDone {
     generation: u64,
     up_to: Offset,
     is_durable: bool,
 }
 
-impl Commit {
-    pub(crate) fn end(self, is_durable: bool) -> CommitDone {
-        CommitDone {
+impl JournalSyncRequest {
+    pub(crate) fn end(self, is_durable: bool) -> JournalSyncDone {
+        JournalSyncDone {
             generation: self.generation,
             up_to: self.up_to,
             is_durable,
@@ -56,14 +56,14 @@ impl Log {
     /// Takes the appends since the last journal sync or flush, to be written to the journal.
     /// Returns `None` if there are none, or if they need [`Log::begin_flush`].
     #[must_use]
-    pub fn begin_commit(&mut self) -> Option<Commit> {
+    pub fn begin_journal_sync(&mut self) -> Option<JournalSyncRequest> {
         if !self.can_journal() {
             return None;
         }
         let up_to = self.log_end_offset();
         let entries = self.journaling.take_entries(up_to)?;
         self.flushed.on_journal_sync_begun(up_to);
-        Some(Commit {
+        Some(JournalSyncRequest {
             generation: self.generation,
             up_to,
             entries,
@@ -75,7 +75,7 @@ impl Log {
     ///
     /// # Errors
     /// Fails if the log directory has failed (guarantee `disk-failure-isolation`).
-    pub fn on_committed(&mut self, done: &CommitDone) -> Result<(), LogError> {
+    pub fn on_journal_synced(&mut self, done: &JournalSyncDone) -> Result<(), LogError> {
         if done.generation == self.generation {
             self.flushed
                 .on_journal_sync_ended(done.up_to, done.is_durable);

@@ -10,7 +10,7 @@ use crate::config::JournalConfig;
 use crate::error::DiskError;
 use crate::files::Entry;
 use crate::journal::{Journal, JournalStats};
-use crate::log::{Commit, CommitDone};
+use crate::log::{JournalSyncDone, JournalSyncRequest};
 use crate::names;
 
 impl LogDir {
@@ -30,15 +30,15 @@ impl LogDir {
     #[must_use]
     pub fn sync_journal<T>(
         &self,
-        syncs: Vec<(T, Commit)>,
+        syncs: Vec<(T, JournalSyncRequest)>,
         now: MonotonicMs,
-    ) -> Vec<(T, CommitDone)> {
+    ) -> Vec<(T, JournalSyncDone)> {
         let entries = Vec::from_iter(syncs.iter().flat_map(|(_, sync)| &sync.entries));
         // Treat an error as "nothing is durable". A fatal error has taken the directory offline,
         // which each log then reports.
         let durable = self.journal.write_and_sync(&entries, now).unwrap_or(0);
         let mut needed = 0;
-        let end = |(id, sync): (T, Commit)| {
+        let end = |(id, sync): (T, JournalSyncRequest)| {
             needed += sync.entries.len();
             (id, sync.end(needed <= durable))
         };

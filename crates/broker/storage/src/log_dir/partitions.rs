@@ -387,7 +387,7 @@ impl LogDir {
         let dispose = || {
             match disposal {
                 Disposal::Delete => self.delete_partition(topic, id.partition)?,
-                Disposal::Retain(state) => {
+                Disposal::SoftDelete(state) => {
                     self.set_aside_as_soft_deleted(topic, id, state)?;
                     self.free_name(topic, id.partition);
                 }

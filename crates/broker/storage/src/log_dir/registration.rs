@@ -80,7 +80,7 @@ mod tests {
                 ..Faults::default()
             });
             let failed = dir.record_registration(new).is_err();
-            let found = open(files.after_power_cut(seed)).1.recorded_broker_epoch;
+            let found = open(files.after_power_loss(seed)).1.recorded_broker_epoch;
             assert!(
                 found == Some(new) || failed && found == Some(old),
                 "seed {seed}"

@@ -25,7 +25,7 @@ pub enum Disposal {
     Delete,
     /// Soft-delete the log: rename and keep the directory, because its topic may be undeleted.
     /// `None` means that the log could not be opened, so it does not count as intact.
-    Retain(Option<FinalState>),
+    SoftDelete(Option<FinalState>),
     /// Rename and keep the directory, because nothing shows that a deletion was requested.
     KeepAsStray,
 }

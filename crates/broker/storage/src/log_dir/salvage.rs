@@ -12,7 +12,7 @@ use std::path::Path;
 use ottla_types::StrayKind;
 
 use super::LogDir;
-use super::set_aside::{Parked, SetAsideDir};
+use super::set_aside::{SetAsideDir, SetAsideId};
 use super::tails::{LogTail, SetAsideError};
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
@@ -119,7 +119,8 @@ impl LogDir {
     ) -> Result<(), DiskError> {
         let state = &self.state;
         let id = kind.id(state.files.new_id().as_u64_pair().1);
-        let directory = SetAsideDir::new(&tail.topic, tail.id.partition, Parked::Stray(id)).name;
+        let directory =
+            SetAsideDir::new(&tail.topic, tail.id.partition, SetAsideId::Stray(id)).name;
         let stray = self.path().join(directory);
         let changing = self.set_aside_state.changing.lock();
         state.check_read("create", &stray, state.files.create_dir(&stray))?;

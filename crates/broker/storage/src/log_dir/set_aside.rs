@@ -2,14 +2,14 @@
 //!
 //! | reason | name | returns by |
 //! |---|---|---|
-//! | [`Parked::Stray`] | `<topic>-<partition>.<id>-stray`, as in Kafka | an import |
-//! | [`Parked::SoftDeleted`] | `<topic>-<partition>.<topic id>-retained` | an undelete |
+//! | [`SetAsideId::Stray`] | `<topic>-<partition>.<id>-stray`, as in Kafka | an import |
+//! | [`SetAsideId::SoftDeleted`] | `<topic>-<partition>.<topic id>-retained` | an undelete |
 //!
 //! This file finds, claims, deletes and brings back a directory, whatever its reason. The
 //! submodules add what only one reason needs.
 //!
 //! # Invariants
-//! * Only [`LogDir::delete_parked`] deletes a set-aside directory (guarantee
+//! * Only [`LogDir::delete_set_aside`] deletes a set-aside directory (guarantee
 //!   `no-unrequested-deletion`).
 //! * A set-aside directory is renamed only under a [`Claim`], so never by two threads at once.
 //! * After a crash the records are under the old or the new name, and the step can be repeated.
@@ -40,7 +40,7 @@ pub use strays::Stray;
 
 /// Why a partition directory was set aside, with the id that identifies it in its log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Parked {
+pub enum SetAsideId {
     /// The metadata does not account for the directory's records, so they stay until an operator
     /// imports or purges them (guarantee `no-unrequested-deletion`).
     Stray(Uuid),
@@ -53,7 +53,7 @@ pub enum Parked {
 #[derive(Debug)]
 pub(super) struct SetAsideDir {
     pub(super) name: String,
-    reason: Parked,
+    reason: SetAsideId,
     /// The topic name. It is truncated if it was parsed from a directory name that was too short
     /// for it.
     topic: String,
@@ -61,10 +61,10 @@ pub(super) struct SetAsideDir {
 }
 
 impl SetAsideDir {
-    pub(super) fn new(topic: &str, partition: PartitionIndex, reason: Parked) -> SetAsideDir {
+    pub(super) fn new(topic: &str, partition: PartitionIndex, reason: SetAsideId) -> SetAsideDir {
         let name = match reason {
-            Parked::Stray(id) => names::stray_dir(topic, partition, &id.simple().to_string()),
-            Parked::SoftDeleted(id) => names::soft_deleted_dir(topic, id),
+            SetAsideId::Stray(id) => names::stray_dir(topic, partition, &id.simple().to_string()),
+            SetAsideId::SoftDeleted(id) => names::soft_deleted_dir(topic, id),
         };
         SetAsideDir {
             name,
@@ -89,7 +89,7 @@ impl SetAsideDir {
             partition,
         };
         if let Some((topic, id)) = names::parse_soft_deleted_dir(name) {
-            return Some(new(topic, id.partition, Parked::SoftDeleted(id)));
+            return Some(new(topic, id.partition, SetAsideId::SoftDeleted(id)));
         }
         if let Some((topic, id)) = names::parse_future_dir(name)
             && !moving_in.contains(&id)
@@ -99,17 +99,17 @@ impl SetAsideDir {
             return Some(new(
                 topic,
                 id.partition,
-                Parked::Stray(Uuid::from_u128(unique)),
+                SetAsideId::Stray(Uuid::from_u128(unique)),
             ));
         }
         let (topic, partition, id) = names::parse_stray_dir(name)?;
-        Some(new(topic, partition, Parked::Stray(id)))
+        Some(new(topic, partition, SetAsideId::Stray(id)))
     }
 
     fn stray_id(&self) -> Option<Uuid> {
         match self.reason {
-            Parked::Stray(id) => Some(id),
-            Parked::SoftDeleted(_) => None,
+            SetAsideId::Stray(id) => Some(id),
+            SetAsideId::SoftDeleted(_) => None,
         }
     }
 }
@@ -165,14 +165,14 @@ impl Index {
         Some(SetAsideDir::new(
             &log.topic,
             id.partition,
-            Parked::SoftDeleted(id),
+            SetAsideId::SoftDeleted(id),
         ))
     }
 
-    fn remove(&mut self, set_aside: Parked) {
+    fn remove(&mut self, set_aside: SetAsideId) {
         match set_aside {
-            Parked::Stray(id) => self.strays.retain(|stray| *stray != id),
-            Parked::SoftDeleted(id) => drop(self.soft_deleted.remove(&id)),
+            SetAsideId::Stray(id) => self.strays.retain(|stray| *stray != id),
+            SetAsideId::SoftDeleted(id) => drop(self.soft_deleted.remove(&id)),
         }
     }
 }
@@ -192,7 +192,7 @@ struct Claim<'a> {
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
         for set_aside in &self.dirs {
-            if let Parked::SoftDeleted(id) = set_aside.reason {
+            if let SetAsideId::SoftDeleted(id) = set_aside.reason {
                 self.set_aside_state.index.lock().claimed.remove(&id);
             }
         }
@@ -206,7 +206,7 @@ impl LogDir {
     /// # Errors
     /// Fails if the log directory is offline, or cannot be listed or modified. Some of the
     /// directories may have been renamed, and the call can be repeated.
-    pub fn delete_parked(&self, ids: &[Parked]) -> Result<(), DiskError> {
+    pub fn delete_set_aside(&self, ids: &[SetAsideId]) -> Result<(), DiskError> {
         let state = &self.state;
         state.ensure_online()?;
         let claim = self.claim_set_aside(ids)?;
@@ -226,18 +226,18 @@ impl LogDir {
 
     /// Claims the directories in `ids` that exist. Only claiming a stray accesses the disk and may
     /// wait.
-    fn claim_set_aside(&self, ids: &[Parked]) -> Result<Claim<'_>, DiskError> {
+    fn claim_set_aside(&self, ids: &[SetAsideId]) -> Result<Claim<'_>, DiskError> {
         let mut dirs = Vec::new();
         let mut changing = None;
         let mut has_skipped_busy = false;
-        if ids.iter().any(|id| matches!(id, Parked::Stray(_))) {
+        if ids.iter().any(|id| matches!(id, SetAsideId::Stray(_))) {
             changing = Some(self.set_aside_state.changing.lock());
             dirs = self.find_strays()?;
             dirs.retain(|stray| ids.contains(&stray.reason));
         }
         let mut index = self.set_aside_state.index.lock();
         for id in ids {
-            if let Parked::SoftDeleted(id) = *id
+            if let SetAsideId::SoftDeleted(id) = *id
                 && let Some(set_aside) = index.find_soft_deleted(id)
             {
                 if index.claimed.insert(id) {
@@ -300,7 +300,7 @@ impl LogDir {
         cause: &str,
     ) -> Result<(), DiskError> {
         let id = self.state.files.new_id();
-        let directory = SetAsideDir::new(topic, partition, Parked::Stray(id)).name;
+        let directory = SetAsideDir::new(topic, partition, SetAsideId::Stray(id)).name;
         let renamed = self.state.files.rename(from, &self.path().join(&directory));
         self.state.check_write("rename", from, renamed)?;
         self.set_aside_state.index.lock().strays.push(id);
@@ -439,12 +439,15 @@ mod tests {
             let moving_in = moving_in.iter().copied().collect();
             SetAsideDir::parse(name, &moving_in, Uuid::max()).map(|set_aside| set_aside.reason)
         };
-        for reason in [Parked::Stray(Uuid::from_u128(9)), Parked::SoftDeleted(id)] {
+        for reason in [
+            SetAsideId::Stray(Uuid::from_u128(9)),
+            SetAsideId::SoftDeleted(id),
+        ] {
             let name = SetAsideDir::new("t", id.partition, reason).name;
             assert_eq!(parse(&name, &[id]), Some(reason));
         }
         let copy = names::future_dir("t", id);
-        assert!(matches!(parse(&copy, &[]), Some(Parked::Stray(_))));
+        assert!(matches!(parse(&copy, &[]), Some(SetAsideId::Stray(_))));
         assert_eq!(parse(&copy, &[id]), None);
         assert_eq!(parse("t-3", &[]), None);
     }

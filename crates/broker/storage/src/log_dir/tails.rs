@@ -15,7 +15,7 @@ use ottla_records::BatchHeader;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, StrayKind};
 
 use super::LogDir;
-use super::set_aside::{MARKS, Marks, Parked, SetAsideDir};
+use super::set_aside::{MARKS, Marks, SetAsideDir, SetAsideId};
 use crate::cleaner_marks::{CleanerCheckpoint, CleanerMarks};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, ReadError};
@@ -138,7 +138,7 @@ impl LogDir {
     pub(super) fn stray_name(&self, tail: &LogTail, kind: StrayKind) -> String {
         let mut hasher = DefaultHasher::new();
         (self.directory_id(), tail.id, &tail.offsets, tail.last_epoch).hash(&mut hasher);
-        let reason = Parked::Stray(kind.id(hasher.finish()));
+        let reason = SetAsideId::Stray(kind.id(hasher.finish()));
         SetAsideDir::new(&tail.topic, tail.id.partition, reason).name
     }
 

@@ -244,7 +244,7 @@ fn a_crash_while_the_log_start_offset_advances_is_not_reported_as_damage() {
             });
             let is_done = change(&mut rig);
             for seed in 0..6 {
-                let after = TestLog::open(rig.files.after_power_cut(seed), config());
+                let after = TestLog::open(rig.files.after_power_loss(seed), config());
                 assert_eq!(after.log.damage(), None, "{calls} {seed}");
                 assert!(!after.recovery.damaged_below_durable, "{calls} {seed}");
             }
@@ -297,7 +297,7 @@ fn a_corrupt_list_of_logs_without_fsync_does_not_turn_lost_unsynced_records_into
     assert!(rig.files.content(&path).is_some());
     rig.files
         .corrupt(&path, |bytes| *bytes.last_mut().unwrap() ^= 1);
-    let reopen = |seed| TestLog::open(rig.files.after_power_cut(seed), config()).recovery;
+    let reopen = |seed| TestLog::open(rig.files.after_power_loss(seed), config()).recovery;
     let found = Vec::from_iter((0..20).map(reopen));
     assert!(found.iter().any(|recovery| recovery.checkpoint_ahead));
     assert!(found.iter().all(|recovery| !recovery.damaged_below_durable));

@@ -119,7 +119,7 @@ fn losing_unsynced_records_is_not_damage_for_a_topic_without_fsync() {
 /// Simulates a power loss and reopens the log with the default flush mode, as a broker does before
 /// it has topic configurations.
 fn power_loss_before_metadata(rig: TestLog, seed: u64) -> TestLog {
-    TestLog::open(rig.files.after_power_cut(seed), config())
+    TestLog::open(rig.files.after_power_loss(seed), config())
 }
 
 #[test]

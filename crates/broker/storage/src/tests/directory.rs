@@ -69,7 +69,7 @@ fn clean_shutdown_marker_is_removed_before_any_write() {
         let (_dir, opened) = open(&files).unwrap();
         assert!(opened.clean_shutdown);
         assert_eq!(opened.previous_broker_epoch, BrokerEpoch::new(42));
-        let (_, opened) = open(&files.after_power_cut(seed)).unwrap();
+        let (_, opened) = open(&files.after_power_loss(seed)).unwrap();
         assert!(!opened.clean_shutdown, "seed {seed}");
         assert!(opened.boot_id_changed);
     }
@@ -158,7 +158,7 @@ fn reboot_is_reported_until_confirmed() {
     drop(open(&files).unwrap());
     let (_, opened) = open(&files.after_kill()).unwrap();
     assert!(!opened.boot_id_changed, "a kill is not a reboot");
-    let files = files.after_power_cut(1);
+    let files = files.after_power_loss(1);
     let (dir, opened) = open(&files).unwrap();
     assert!(opened.boot_id_changed);
     drop(dir);
@@ -293,7 +293,7 @@ fn a_deleted_partition_is_gone_and_its_name_is_free() {
         if is_durable {
             rig.files.sync_dir(&root()).unwrap(); // The first step of `purge_deleted`.
         }
-        let files = rig.files.after_power_cut(seed);
+        let files = rig.files.after_power_loss(seed);
         drop(rig.dir);
         let (dir, _) = open(&files).unwrap();
         if !dir.list_partitions().unwrap().is_empty() {
@@ -325,7 +325,7 @@ fn deleted_partitions_checkpoints_are_ignored_after_two_restarts() {
     rig.dir.delete_log(rig.log).unwrap();
     rig.files.sync_dir(&root()).unwrap();
     // The checkpoint files still list the deleted partition when its name is reused.
-    let mut rig = TestLog::open(rig.files.after_power_cut(1), config());
+    let mut rig = TestLog::open(rig.files.after_power_loss(1), config());
     assert!(rig.recovery.created);
     rig.append("new", 1);
     rig.flush();
@@ -350,7 +350,7 @@ fn unsynced_entries_follow_a_directory_rename() {
     files.sync_dir(&root()).unwrap();
     files.sync_dir(&old).unwrap();
     for seed in 0..10 {
-        let found = files.after_power_cut(seed).paths(&old);
+        let found = files.after_power_loss(seed).paths(&old);
         assert_eq!(found, [old.join("new")], "seed {seed}");
     }
 }
@@ -435,7 +435,7 @@ fn interrupted_checkpoint_leaves_the_previous_file() {
             });
             let marks = rig.marks(offset(2));
             let done = rig.dir.write_checkpoints(&[marks]).is_ok();
-            let files = rig.files.after_power_cut(seed);
+            let files = rig.files.after_power_loss(seed);
             let path = root().join("recovery-point-offset-checkpoint");
             let text = files.content(&path).unwrap();
             let old = b"0\n1\norders 0 1\n";
@@ -466,7 +466,7 @@ fn startup_succeeds_on_a_full_disk() {
     rig.dir.write_checkpoints(&[marks]).unwrap();
     rig.dir.mark_clean_shutdown(BrokerEpoch::new(5)).unwrap();
     // Simulate a reboot onto a full disk.
-    let files = rig.files.after_power_cut(1);
+    let files = rig.files.after_power_loss(1);
     for suffix in ["index", "timeindex"] {
         files.remove_file(&segment_path(&first, 0, suffix)).unwrap();
     }

@@ -146,7 +146,7 @@ fn a_log_works_with_one_descriptor() {
     assert_eq!(slice.read().unwrap(), written[0]);
     let found = reader.offset_for_timestamp(NOW.0 + 1, offset(90)).unwrap();
     assert_eq!(found.unwrap().0, offset(41));
-    let disk = rig.files.after_power_cut(1);
+    let disk = rig.files.after_power_loss(1);
     disk.set_faults(one_descriptor());
     assert_eq!(TestLog::open(disk, config()).contents(), written[20..45]);
 }

@@ -47,7 +47,7 @@ fn journal_has_secret(files: &MemFiles) -> bool {
 #[track_caller]
 fn assert_durable(rig: &TestLog) {
     for seed in 0..12 {
-        let recovered = TestLog::open(rig.files.after_power_cut(seed), rig.log.config().clone());
+        let recovered = TestLog::open(rig.files.after_power_loss(seed), rig.log.config().clone());
         assert_eq!(recovered.contents(), rig.contents(), "seed {seed}");
         assert!(!recovered.recovery.damaged_below_durable);
     }
@@ -87,7 +87,7 @@ fn one_journal_sync_covers_many_logs() {
         log.on_flushed(done).unwrap();
         log.append_as_leader(batch("journals", 1), epoch(0), NOW)
             .unwrap();
-        jobs.push(((), log.begin_commit().unwrap()));
+        jobs.push(((), log.begin_journal_sync().unwrap()));
     }
     let syncs = rig.files.syncs();
     assert_eq!(rig.dir.sync_journal(jobs, MonotonicMs(0)).len(), 20);
@@ -146,7 +146,7 @@ fn the_indexes_of_an_unflushed_roll_are_not_trusted() {
         )
     };
     for seed in 0..100 {
-        let recovered = TestLog::open(rig.files.after_power_cut(seed), config());
+        let recovered = TestLog::open(rig.files.after_power_loss(seed), config());
         assert_eq!(
             last_entries(&recovered.files),
             last_entries(&rig.files),
@@ -208,7 +208,7 @@ fn a_journal_sync_advances_the_flushed_offset_only_after_all_earlier_syncs() {
     let mut rig = journaled(LogConfig::default());
     let [first, second] = [(); 2].map(|()| {
         rig.append("overlaps", 1);
-        rig.log.begin_commit().unwrap()
+        rig.log.begin_journal_sync().unwrap()
     });
     assert!(!rig.log.needs_flush());
     rig.complete(second).unwrap();
@@ -293,7 +293,7 @@ fn replay_does_not_restore_compacted_batches() {
 fn a_power_loss_during_replay_loses_nothing() {
     let rig = rolled_twice();
     for calls in 0..80 {
-        let files = rig.files.after_power_cut(calls);
+        let files = rig.files.after_power_loss(calls);
         files.set_faults(Faults {
             calls_left: Some(calls),
             ..Faults::default()
@@ -304,7 +304,7 @@ fn a_power_loss_during_replay_loses_nothing() {
             let _ = dir.open_log(TOPIC, id(), LogConfig::default(), NOW);
             let _ = dir.maintain_journal(MonotonicMs(0));
         }
-        let recovered = TestLog::open(files.after_power_cut(calls), LogConfig::default());
+        let recovered = TestLog::open(files.after_power_loss(calls), LogConfig::default());
         assert_eq!(recovered.contents(), rig.contents());
         assert!(!recovered.recovery.damaged_below_durable);
     }
@@ -341,7 +341,7 @@ fn a_shortened_journal_file_is_reported_as_damage() {
 #[test]
 fn a_journal_without_a_recorded_size_is_reported_as_damage() {
     let rig = journaled(LogConfig::default());
-    let files = rig.files.after_power_cut(0);
+    let files = rig.files.after_power_loss(0);
     let recorded = paths_with(&files, &format!("x{}", JOURNAL.file_bytes));
     for path in recorded {
         files.lose(&path);
@@ -354,7 +354,7 @@ fn a_journal_without_a_recorded_size_is_reported_as_damage() {
 #[test]
 fn a_clean_shutdown_keeps_the_journal_for_a_log_without_a_topic_id() {
     let rig = journaled(LogConfig::default());
-    for files in (0..12).map(|seed| rig.files.after_power_cut(seed)) {
+    for files in (0..12).map(|seed| rig.files.after_power_loss(seed)) {
         let path = &paths_with(&files, "partition.metadata")[0];
         let aside = path.with_extension("aside");
         files.rename(path, &aside).unwrap();
@@ -393,7 +393,7 @@ fn journal_entries_are_erased_in_time_whether_or_not_their_file_is_reused() {
         assert!(journal_has_secret(&rig.files));
         append_flushed(&mut rig, "later", later_flushes);
         rig.maintain_journal(JOURNAL.retention_ms / 2);
-        assert!(!journal_has_secret(&rig.files.after_power_cut(0)));
+        assert!(!journal_has_secret(&rig.files.after_power_loss(0)));
         assert_durable(&rig);
     }
 }
@@ -421,7 +421,7 @@ fn a_clean_shutdown_and_a_stray_need_no_journal() {
     let contents = rig.contents().concat();
     rig.dir.release_log(rig.log);
     rig.dir.dispose(TOPIC, id(), Disposal::KeepAsStray).unwrap();
-    for files in (0..12).map(|seed| rig.files.after_power_cut(seed)) {
+    for files in (0..12).map(|seed| rig.files.after_power_loss(seed)) {
         assert_eq!(
             files.content(&paths_with(&files, ".log")[0]).unwrap(),
             contents

@@ -41,7 +41,7 @@ fn assert_safe(start_max: i64, kept_below: i64, operation: fn(&mut TestLog) -> O
         let is_done = operation(&mut rig).is_some() && !rig.files.is_off();
         let durable = rig.log.flushed_offset().min(offset(kept_below));
         for seed in calls * SEEDS..(calls + 1) * SEEDS {
-            let after = TestLog::open(rig.files.after_power_cut(seed), config());
+            let after = TestLog::open(rig.files.after_power_loss(seed), config());
             assert_eq!(after.log.damage(), None, "seed {seed}");
             assert!(!after.recovery.damaged_below_durable, "seed {seed}");
             assert!(
@@ -128,7 +128,7 @@ fn a_new_log_opens_whichever_of_its_first_files_are_lost() {
                 .unwrap();
         }
         for seed in 0..100 {
-            let dir = open_dir(&files.after_power_cut(seed));
+            let dir = open_dir(&files.after_power_loss(seed));
             assert_eq!(dir.list_partitions().unwrap().len(), 1, "seed {seed}");
             let (log, recovery) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
             assert!(

@@ -11,7 +11,7 @@ use super::support::{
     NOW, TOPIC, TestLog, config, epoch, fill, id, idempotent, offset, read_all, root, segment_path,
 };
 use crate::testing::{Faults, MemFiles};
-use crate::{Disposal, FinalState, LogDir, LogTail, Parked, SequenceVerdict, Stray};
+use crate::{Disposal, FinalState, LogDir, LogTail, SequenceVerdict, SetAsideId, Stray};
 
 fn open(files: &MemFiles) -> LogDir {
     LogDir::open(&root(), BrokerId(1), Arc::new(files.clone()))
@@ -40,7 +40,7 @@ fn with_stray() -> (MemFiles, LogDir, Stray, Vec<Bytes>) {
 }
 
 fn purge(dir: &LogDir, stray: Uuid) {
-    dir.delete_parked(&[Parked::Stray(stray)]).unwrap();
+    dir.delete_set_aside(&[SetAsideId::Stray(stray)]).unwrap();
     dir.purge_deleted().unwrap();
 }
 
@@ -75,7 +75,7 @@ fn a_stray_import_survives_a_power_loss_at_every_step() {
         });
         let finished = dir.import_stray(stray.id, TOPIC, new_id()).is_ok();
         for seed in 0..5 {
-            let dir = open(&files.after_power_cut(seed));
+            let dir = open(&files.after_power_loss(seed));
             dir.import_stray(stray.id, TOPIC, new_id()).unwrap();
             let (log, _) = dir.open_log(TOPIC, new_id(), config(), NOW).unwrap();
             assert_eq!(
@@ -202,7 +202,7 @@ fn with_soft_deleted() -> (MemFiles, LogDir, Vec<Bytes>) {
     };
     assert!(
         rig.dir
-            .dispose(TOPIC, id(), Disposal::Retain(Some(state)))
+            .dispose(TOPIC, id(), Disposal::SoftDelete(Some(state)))
             .unwrap()
     );
     (rig.files, rig.dir, batches)
@@ -249,12 +249,13 @@ fn after_a_crash_a_removed_log_counts_as_vanished_but_a_recreated_topic_does_not
 fn a_soft_deleted_log_is_deleted_only_under_its_own_id() {
     let (_files, dir, _) = with_soft_deleted();
     let others = [
-        Parked::Stray(id().topic_id.uuid()),
-        Parked::SoftDeleted(new_id()),
+        SetAsideId::Stray(id().topic_id.uuid()),
+        SetAsideId::SoftDeleted(new_id()),
     ];
-    dir.delete_parked(&others).unwrap();
+    dir.delete_set_aside(&others).unwrap();
     assert!(dir.is_soft_deleted_intact(id()));
-    dir.delete_parked(&[Parked::SoftDeleted(id())]).unwrap();
+    dir.delete_set_aside(&[SetAsideId::SoftDeleted(id())])
+        .unwrap();
     assert!(dir.with_soft_deleted(|logs| logs.is_empty()));
     assert_eq!(dir.purge_deleted().unwrap(), 1);
 }

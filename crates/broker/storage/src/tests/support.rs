@@ -166,13 +166,16 @@ impl TestLog {
     /// Makes the latest appends durable if the journal takes them, and syncs nothing else.
     pub(super) fn sync_journal(&mut self) -> Result<(), crate::LogError> {
         self.log
-            .begin_commit()
+            .begin_journal_sync()
             .map_or(Ok(()), |sync| self.complete(sync))
     }
 
-    pub(super) fn complete(&mut self, sync: crate::Commit) -> Result<(), crate::LogError> {
+    pub(super) fn complete(
+        &mut self,
+        sync: crate::JournalSyncRequest,
+    ) -> Result<(), crate::LogError> {
         let synced = self.dir.sync_journal(vec![((), sync)], MonotonicMs(0));
-        self.log.on_committed(&synced[0].1)
+        self.log.on_journal_synced(&synced[0].1)
     }
 
     /// Does all of the journal's background work that is due `ms` after the flushes.
@@ -232,7 +235,7 @@ impl TestLog {
     /// Simulates a power loss and reopens the log.
     pub(super) fn power_loss(self, seed: u64) -> TestLog {
         let config = self.log.config().clone();
-        TestLog::open(self.files.after_power_cut(seed), config)
+        TestLog::open(self.files.after_power_loss(seed), config)
     }
 
     /// Returns all readable batches.

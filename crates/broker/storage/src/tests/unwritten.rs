@@ -33,7 +33,7 @@ fn an_unwritten_log_survives_a_power_loss_and_allows_a_clean_shutdown() {
     let dir = open_dir(&files);
     assert!(dir.create_log(TOPIC, id()).unwrap());
     for seed in 0..8 {
-        let dir = open_dir(&files.after_power_cut(seed));
+        let dir = open_dir(&files.after_power_loss(seed));
         assert_eq!(dir.list_partitions().unwrap(), [(TOPIC.to_owned(), id())]);
         assert!(dir.is_unwritten(TOPIC, id().partition));
         dir.mark_clean_shutdown(None).unwrap();
@@ -118,7 +118,7 @@ fn logs_created_together_share_one_sync_and_leave_existing_ones_alone() {
     let syncs = files.syncs();
     let created = dir.create_logs_together(&many());
     assert_eq!((created.len(), files.syncs() - syncs), (127, 1));
-    let rig = TestLog::open(files.after_power_cut(0), config());
+    let rig = TestLog::open(files.after_power_loss(0), config());
     rig.dir.list_partitions().unwrap();
     assert_eq!(rig.contents(), [batch]);
     assert!(
@@ -138,7 +138,7 @@ fn a_power_loss_while_logs_are_created_together_leaves_no_torn_topic_id() {
             ..Faults::default()
         });
         let created = dir.create_logs_together(&many());
-        let dir = open_dir(&files.after_power_cut(calls));
+        let dir = open_dir(&files.after_power_loss(calls));
         dir.delete_half_created(&dir.list_partitions().unwrap())
             .unwrap();
         assert!(
@@ -173,7 +173,7 @@ fn an_unwritten_log_of_a_deleted_topic_is_intact() {
         keep_ms_max: u64::MAX,
     };
     assert!(
-        dir.dispose(TOPIC, id(), crate::Disposal::Retain(Some(state)))
+        dir.dispose(TOPIC, id(), crate::Disposal::SoftDelete(Some(state)))
             .unwrap()
     );
     assert!(dir.is_soft_deleted_intact(id()));

@@ -172,7 +172,7 @@ impl Broker {
                 )?;
                 Directory::Absent
             }
-            Removal::Retain => Directory::SoftDeleted,
+            Removal::SoftDelete => Directory::SoftDeleted,
             Removal::KeepAsStray => Directory::Stray,
             Removal::Cancel => self.directory,
         };

@@ -83,7 +83,7 @@ impl World {
         at.exact_recovery = how != End::PowerCutInCall && (at.recovered || at.exact_recovery);
         for disk in &mut at.disks {
             if !host_is_up {
-                disk.files = disk.files.after_power_cut(self.rng.draw());
+                disk.files = disk.files.after_power_loss(self.rng.draw());
             }
             disk.faults.calls_left = None;
             disk.release();

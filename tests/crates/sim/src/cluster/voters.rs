@@ -38,7 +38,8 @@ impl World {
         }));
         let (_, _, winner) = candidates.into_iter().min()?;
         self.net.controller_node = Some(winner);
-        (self.controllers.heard_at, self.controllers.synced_at) = (self.now, self.now);
+        self.controllers.heard_at = self.now;
+        self.controllers.synced_at = self.now;
         let at = &self.nodes[winner];
         let node_id = at.id;
         let resigned_at = at.resigned_at;

@@ -1,7 +1,7 @@
 //! Tests of large topics whose metadata changes while their directories are created or removed.
 
 use ottla_metadata::{DeleteDelay, Deletion, PartitionRecord, Record, SoftDeletedTopic};
-use ottla_storage::{Parked, testing::Faults};
+use ottla_storage::{SetAsideId, testing::Faults};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex, WallClockMs};
 
 use super::*;
@@ -213,7 +213,7 @@ fn a_purge_does_not_delete_a_log_that_is_being_undeleted() {
     for at in 0..MANY {
         let disposed = disk
             .log_dir
-            .delete_parked(&[Parked::SoftDeleted(id(1, at))]);
+            .delete_set_aside(&[SetAsideId::SoftDeleted(id(1, at))]);
         disposed.unwrap();
     }
     rig.files.set_faults(Faults::default());

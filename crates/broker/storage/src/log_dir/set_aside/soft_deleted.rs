@@ -9,7 +9,7 @@ use std::path::Path;
 
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
-use super::{Parked, SetAsideDir, SoftDeletedLog};
+use super::{SetAsideDir, SetAsideId, SoftDeletedLog};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Access;
@@ -27,7 +27,7 @@ impl LogDir {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
         for set_aside in self.set_aside_among(&entries) {
-            if let Parked::SoftDeleted(id) = set_aside.reason {
+            if let SetAsideId::SoftDeleted(id) = set_aside.reason {
                 let marks = self.read_marks(&self.path().join(&set_aside.name))?;
                 let log = SoftDeletedLog::new(
                     &set_aside.topic,
@@ -85,7 +85,7 @@ impl LogDir {
         id: PartitionId,
         current: LeaderEpoch,
     ) -> Result<(), LogError> {
-        let claim = self.claim_set_aside(&[Parked::SoftDeleted(id)])?;
+        let claim = self.claim_set_aside(&[SetAsideId::SoftDeleted(id)])?;
         if claim.has_skipped_busy {
             return Err(DiskError::Busy.into());
         }
@@ -108,7 +108,7 @@ impl LogDir {
     /// Fails if the log directory cannot be changed. The call can be repeated.
     pub fn keep_soft_deleted_as_stray(&self, id: PartitionId) -> Result<(), DiskError> {
         self.state.ensure_online()?;
-        let claim = self.claim_set_aside(&[Parked::SoftDeleted(id)])?;
+        let claim = self.claim_set_aside(&[SetAsideId::SoftDeleted(id)])?;
         claim
             .dirs
             .iter()
@@ -164,7 +164,7 @@ impl LogDir {
         self.save_marks(marks, id.partition)?;
         let to = self
             .path()
-            .join(SetAsideDir::new(topic, id.partition, Parked::SoftDeleted(id)).name);
+            .join(SetAsideDir::new(topic, id.partition, SetAsideId::SoftDeleted(id)).name);
         state.check_read("rename", &from, state.files.rename(&from, &to))?;
         self.set_aside_state
             .index

@@ -9,7 +9,7 @@ use ottla_types::{
 };
 use uuid::Uuid;
 
-use super::{Parked, SetAsideDir};
+use super::{SetAsideDir, SetAsideId};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Access;
@@ -44,7 +44,7 @@ impl Stray {
     /// Fills in the fields that a set-aside directory's name provides. `None` if the directory is
     /// not a stray.
     fn named(set_aside: SetAsideDir) -> Option<Stray> {
-        let Parked::Stray(id) = set_aside.reason else {
+        let SetAsideId::Stray(id) = set_aside.reason else {
             return None;
         };
         Some(Stray {
@@ -151,7 +151,7 @@ impl LogDir {
         id: PartitionId,
     ) -> Result<(), LogError> {
         self.with_free_name(topic, id, || {
-            let claim = self.claim_set_aside(&[Parked::Stray(stray_id)])?;
+            let claim = self.claim_set_aside(&[SetAsideId::Stray(stray_id)])?;
             if let Some(stray) = claim.dirs.first() {
                 self.adopt_as_partition(stray, topic, id)?;
             }

@@ -41,7 +41,7 @@ fn a_crash_or_power_loss_at_any_call_of_a_compaction_pass_loses_nothing() {
             ..Faults::default()
         });
         let completed = rig.run_pass(pass).is_ok();
-        let cuts = [0, 1, 2].map(|seed| rig.files.after_power_cut(3 * calls + seed));
+        let cuts = [0, 1, 2].map(|seed| rig.files.after_power_loss(3 * calls + seed));
         for files in cuts.into_iter().chain([rig.files.after_kill()]) {
             let mut rig = TestLog::open(files, rig.log.config().clone());
             assert!(!rig.recovery.damaged_below_durable, "{calls}");

@@ -100,7 +100,7 @@ fn a_copy_follows_appends_truncation_retention_and_compaction() {
             moved.generation() > generation && moved.flushed_offset() == moved.log_end_offset()
         );
         assert_eq!(rig.dir.list_partitions().unwrap(), []);
-        let target = open("/other", &files.after_power_cut(seed));
+        let target = open("/other", &files.after_power_loss(seed));
         let (log, found) = target.open_log(TOPIC, id(), config(), NOW).unwrap();
         assert!(!found.damaged_below_durable, "seed {seed}");
         assert_eq!(
@@ -144,7 +144,7 @@ fn a_crash_at_any_step_of_a_move_between_disks_leaves_one_complete_log() {
             let files = if seed == 0 {
                 files.after_kill()
             } else {
-                files.after_power_cut(seed)
+                files.after_power_loss(seed)
             };
             let dirs = ["/other", "/data"].map(|path| open(path, &files));
             let holders = || {
