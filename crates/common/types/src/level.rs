@@ -20,8 +20,10 @@ impl Level {
     pub const V1: Level = Level(1);
     /// The formats of Ottla 0.3.0.
     pub const V2: Level = Level(2);
-    /// The level of the next release. Until then, formats may still be added to it.
+    /// The formats of Ottla 0.4.0.
     pub const V3: Level = Level(3);
+    /// The level of the next release. Until then, formats may still be added to it.
+    pub const V4: Level = Level(4);
 }
 
 impl fmt::Display for Level {
