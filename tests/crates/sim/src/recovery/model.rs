@@ -324,7 +324,8 @@ impl<'a> Judge<'a> {
                 }
                 Commit::InTransaction { offset, .. } => (least, most) = (offset, most.max(offset)),
                 Commit::Acknowledged { offset, at } if at < self.claim.complete_at => {
-                    (least, most) = (offset, most.max(offset))
+                    least = offset;
+                    most = most.max(offset);
                 }
                 Commit::Acknowledged { offset, .. } | Commit::Sent(offset) => {
                     most = most.max(offset)
