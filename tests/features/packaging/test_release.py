@@ -225,8 +225,9 @@ def test_archive_wheel_and_image_work_in_a_clean_container_without_root(binary: 
     chaos = ("chaos", "--duration", "5s", "--faults", "kill")
     try:
         for command in (
-            (sys.executable, "-m", "pip", "download", "--dest", tmp_path, "--python-version=3.11", "--only-binary=:all:",
-             "--constraint", DEPLOY.parent / "tests/requirements.txt", "pytest", "confluent-kafka"),
+            (sys.executable, "-m", "pip", "download", "--dest", tmp_path, "--python-version=3.11",
+             "--only-binary=:all:", "--constraint", DEPLOY.parent / "tests/requirements.txt",
+             "pytest", "confluent-kafka"),
             ("docker", "build", "--tag", user_image, tmp_path),
             (*unprivileged, user_image, "/venv/bin/pytest", "-p", "no:cacheprovider", "/dist/test_failover.py"),
             (*unprivileged, user_image, "/opt/bin/ottla", *chaos),
