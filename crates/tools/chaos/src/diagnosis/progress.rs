@@ -278,28 +278,32 @@ mod tests {
         assert!(!is_silent(|peer| peer.presence = Presence::Closed));
         assert!(!is_silent(|peer| peer.pid = Some(2)));
         assert!(!is_silent(|peer| peer.wrote = Some(0..7_000)));
-        assert!(is_silent(
-            |peer| (peer.wrote, peer.fetched) = (Some(0..7_000), Some(0..5_000))
-        ));
+        assert!(is_silent(|peer| {
+            peer.wrote = Some(0..7_000);
+            peer.fetched = Some(0..5_000);
+        }));
     }
 
     #[test]
     fn a_client_whose_child_process_exits_during_an_outage_is_reported_as_silent() {
-        assert!(is_silent(
-            |peer| (peer.pid, peer.presence) = (Some(3), Presence::Dropped)
-        ));
-        assert!(!is_silent(
-            |peer| (peer.pid, peer.presence) = (Some(3), Presence::Closed)
-        ));
+        assert!(is_silent(|peer| {
+            peer.pid = Some(3);
+            peer.presence = Presence::Dropped;
+        }));
+        assert!(!is_silent(|peer| {
+            peer.pid = Some(3);
+            peer.presence = Presence::Closed;
+        }));
     }
 
     #[test]
     fn a_producer_without_work_may_stay_silent() {
         assert!(!is_silent(|peer| peer.wrote = Some(0..1)));
         assert!(!is_silent(|peer| peer.wrote = Some(0..3_000)));
-        assert!(is_silent(
-            |peer| (peer.wrote, peer.has_failed_write) = (Some(0..1), true)
-        ));
+        assert!(is_silent(|peer| {
+            peer.wrote = Some(0..1);
+            peer.has_failed_write = true;
+        }));
         assert!(!is_silent(|peer| peer.last_delivery_ms = Some(4_900)));
         assert!(is_silent(|peer| peer.last_delivery_ms = Some(7_000)));
     }

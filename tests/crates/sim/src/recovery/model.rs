@@ -322,7 +322,10 @@ impl<'a> Judge<'a> {
                         group.id
                     ));
                 }
-                Commit::InTransaction { offset, .. } => (least, most) = (offset, most.max(offset)),
+                Commit::InTransaction { offset, .. } => {
+                    least = offset;
+                    most = most.max(offset);
+                }
                 Commit::Acknowledged { offset, at } if at < self.claim.complete_at => {
                     least = offset;
                     most = most.max(offset);
