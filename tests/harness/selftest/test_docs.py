@@ -1,11 +1,12 @@
-"""The Markdown pages link only to what exists, the index lists every page, and every cited id is defined."""
+"""The Markdown pages link only to what exists, the index lists every page, and every cited guarantee is defined."""
 
 import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-PAGES = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("tests/**/*.md")]
-_ID = r"(?<!curve:)\b(?:MU|[B-Z])-\d+\b"
+PAGES = [ROOT / "README.md", ROOT / "crates/README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("tests/**/*.md")]
+GENERATED = [ROOT / "docs/reference/cli.md", ROOT / "docs/reference/configuration.md"]
+GUARANTEES = ROOT / "docs/reference/reliability.md"
 
 
 def _links(page: Path) -> list[Path]:
@@ -26,22 +27,29 @@ def test_every_link_to_a_heading_resolves() -> None:
     assert broken == []
 
 
-def test_every_id_that_the_docs_cite_is_defined_in_a_table() -> None:
-    cells = [cell for page in PAGES for cell in re.findall(r"^\| ([^|]+) \|", page.read_text(), re.MULTILINE)]
-    defined = set()
-    for cell in (cell for cell in cells if re.fullmatch(rf"{_ID}(?:(?:, | – ){_ID})*", cell)):
-        defined |= set(re.findall(_ID, cell))
-        for prefix, first, last in re.findall(r"(\w+)-(\d+) – \w+-(\d+)", cell):
-            defined |= {f"{prefix}-{number}" for number in range(int(first), int(last))}
-    sources = [path for pattern in ("crates/**/*.rs", "tests/**/*.rs", "tests/**/*.py") for path in ROOT.glob(pattern)]
-    cited = {(name, path.name) for path in PAGES + sources for name in re.findall(_ID, path.read_text())}
-    assert sorted(citation for citation in cited if citation[0] not in defined) == []
+def _cited(pattern: str) -> set[tuple[str, str]]:
+    """Returns each match of `pattern` in the pages and the sources, with the name of its file."""
+    sources = [path for glob in ("crates/**/*.rs", "tests/**/*.rs", "tests/**/*.py") for path in ROOT.glob(glob)]
+    return {(match, path.name) for path in PAGES + sources for match in re.findall(pattern, path.read_text())}
 
 
-def test_every_source_file_that_the_docs_name_exists() -> None:
-    sources = [str(path) for top in ("crates", "tests") for path in (ROOT / top).rglob("*.*")]
-    named = [(page, name) for page in PAGES for name in re.findall(r"`([\w/-]+\.(?:rs|py))`", page.read_text())]
-    assert [f"{page.name}: {name}" for page, name in named if not any(s.endswith(f"/{name}") for s in sources)] == []
+def test_every_cited_guarantee_has_a_section_that_names_its_check() -> None:
+    sections = re.findall(r"^### (\S+)\n(.*?)(?=^#)", GUARANTEES.read_text(), re.MULTILINE | re.DOTALL)
+    checked = {name for name, text in sections if "\nCheck: " in text}
+    cited = _cited(r"[Gg]uarantees?[\s/!#]+\[?`([a-z]+(?:-[a-z]+)+)`")
+    assert cited and sorted(citation for citation in cited if citation[0] not in checked) == []
+
+
+def test_nothing_cites_a_numbered_code() -> None:
+    assert sorted(_cited(r"(?<!curve:)\b(?:MU|[B-Z])-\d+\b")) == []
+
+
+def test_every_path_of_the_repository_in_a_page_is_a_link() -> None:
+    path = r"`([\w./-]+\.(?:rs|py)|(?:crates|deploy|docs|findings|proto|tests)/[\w./-]*)`"
+    # Code blocks, headings and the text of links cannot hold a link.
+    exempt = r"(?s:```.*?```)|(?m:^#.*)|\[[^\]\n]*\]\([^)]*\)"
+    prose = {page: re.sub(exempt, "", page.read_text()) for page in PAGES if page not in GENERATED}
+    assert [f"{page.name}: {name}" for page, text in prose.items() for name in re.findall(path, text)] == []
 
 
 def test_every_page_of_the_docs_is_in_the_index() -> None:
