@@ -10,7 +10,15 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use super::{files, modules};
 
-const GROUPS: [&str; 6] = ["broker", "common", "controller", "gateway", "node", "web"];
+const GROUPS: [&str; 7] = [
+    "broker",
+    "cluster",
+    "common",
+    "controller",
+    "gateway",
+    "node",
+    "web",
+];
 
 pub(crate) fn check() -> Result<Vec<String>> {
     let root = crate::root();

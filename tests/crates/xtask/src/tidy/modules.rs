@@ -36,6 +36,7 @@ pub(super) fn packages() -> Result<Vec<PathBuf>> {
     for group in fs::read_dir(crate::root().join("crates"))? {
         parents.push(group?.path());
     }
+    parents.retain(|parent| parent.is_dir());
     let mut packages = Vec::new();
     for parent in parents {
         for entry in fs::read_dir(parent)? {
