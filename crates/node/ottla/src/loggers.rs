@@ -28,11 +28,11 @@ const LOGGERS: [&str; 34] = [
     "ottla_config",
     "ottla_console",
     "ottla_controller",
+    "ottla_controller_client",
     "ottla_coordinator",
     "ottla_coordinator_runtime",
     "ottla_events",
     "ottla_gateway",
-    "ottla_link",
     "ottla_metadata",
     "ottla_mirror",
     "ottla_monitor",
@@ -50,6 +50,9 @@ const LOGGERS: [&str; 34] = [
     "tokio",
     "tonic",
 ];
+
+/// The name of the logger `ottla_controller_client` in release 0.3.0. Its level can still be set.
+const DEPRECATED_LOGGER: &str = "ottla_link";
 
 /// Callback that installs a new string of log filter directives.
 type Apply = Box<dyn Fn(&str) -> Result<(), LogLevelError> + Send + Sync>;
@@ -116,6 +119,7 @@ impl Loggers for ProcessLoggers {
             !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         };
         name == ROOT_LOGGER
+            || name == DEPRECATED_LOGGER
             || is_kafka_logger(name)
             || (LOGGERS.contains(&top) && modules.split("::").all(module))
     }
@@ -173,8 +177,17 @@ fn is_kafka_logger(name: &str) -> bool {
         && name.chars().all(is_valid)
 }
 
+/// Replaces the deprecated logger name in log filter directives by the current one.
+pub(crate) fn with_current_names(directives: &str) -> String {
+    directives.replace(DEPRECATED_LOGGER, target(DEPRECATED_LOGGER))
+}
+
 fn target(name: &str) -> &str {
-    if name == ROOT_LOGGER { "" } else { name }
+    match name {
+        ROOT_LOGGER => "",
+        DEPRECATED_LOGGER => "ottla_controller_client",
+        name => name,
+    }
 }
 
 /// Parses a filter directive of the form `target=level`, `target` or `level`. Returns `None` for
@@ -245,7 +258,10 @@ mod tests {
     fn every_crate_that_logs_is_a_logger() {
         let crates = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
         let groups = std::fs::read_dir(crates).unwrap();
-        for entry in groups.flat_map(|group| group.unwrap().path().read_dir().unwrap()) {
+        let groups = groups
+            .map(|group| group.unwrap().path())
+            .filter(|group| group.is_dir());
+        for entry in groups.flat_map(|group| group.read_dir().unwrap()) {
             let path = entry.unwrap().path();
             let name = path.file_name().unwrap().to_str().unwrap();
             let manifest = std::fs::read_to_string(path.join("Cargo.toml")).unwrap();
@@ -267,6 +283,22 @@ mod tests {
         assert_eq!(level_of(&loggers, "h2"), LogLevel::Warn);
         assert_eq!(level_of(&loggers, "ottla_broker"), LogLevel::Debug);
         assert_eq!(level_of(&loggers, "ottla_gateway"), LogLevel::Info);
+    }
+
+    #[test]
+    fn the_deprecated_logger_name_sets_the_level_of_the_controller_client() {
+        let (loggers, applied) = loggers("info");
+        assert!(loggers.exists("ottla_link"));
+        assert_eq!(
+            with_current_names("ottla_link=warn"),
+            "ottla_controller_client=warn"
+        );
+        let change = ("ottla_link".to_owned(), Some(LogLevel::Debug));
+        loggers.change(&[change]).unwrap();
+        assert_eq!(
+            *applied.lock().unwrap(),
+            "info,ottla_controller_client=debug"
+        );
     }
 
     #[test]
