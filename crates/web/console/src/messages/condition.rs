@@ -39,6 +39,8 @@ pub(super) enum SyntaxError {
     SingleQuotes,
     #[error("There are no wildcards.")]
     Wildcard,
+    #[error("JSON writes true, false and null. For a string, use double quotes.")]
+    PythonLiteral,
     #[error("A filter cannot combine several conditions or values.")]
     SeveralConditions,
 }
@@ -148,11 +150,15 @@ fn parse_name(text: &str) -> Result<(String, &str), SyntaxError> {
     }
     let has_space = name.contains(char::is_whitespace);
     let uses_colon_as_operator = rest.is_empty() && name.contains(':');
-    if has_space || uses_colon_as_operator {
+    let has_other_operator = name.starts_with('-') || name.contains(['≤', '≥', '≠']);
+    if has_space || uses_colon_as_operator || has_other_operator {
         return Err(SyntaxError::UnquotedName);
     }
     let is_json_path = name.starts_with("$.") || name.contains(['[', ']', '*']);
-    if is_json_path || name.contains(['"', '\'']) || name.split('.').any(str::is_empty) {
+    let is_json_pointer = name.starts_with('/');
+    let is_empty_or_index = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+    let has_bad_part = name.split('.').any(is_empty_or_index);
+    if is_json_path || is_json_pointer || has_bad_part || name.contains(['"', '\'']) {
         return Err(SyntaxError::InvalidPath);
     }
     Ok((name.to_owned(), rest))
@@ -189,13 +195,15 @@ impl Literal {
         if text.starts_with('*') || text.ends_with('*') {
             return Err(SyntaxError::Wildcard);
         }
+        if matches!(text, "True" | "False" | "None") {
+            return Err(SyntaxError::PythonLiteral);
+        }
+        let is_list_or_range = text.contains([',', '|']) || text.contains("..");
         let is_conjunction = |word: &str| matches!(&*word.to_lowercase(), "and" | "or");
-        let has_conjunction = text.split_whitespace().skip(1).any(is_conjunction)
-            || text.contains("&&")
-            || text.contains("||");
-        let has_second_condition =
-            text.contains(['=', '<', '>']) && text.contains([' ', ',', ';', '&', '|']);
-        if has_conjunction || has_second_condition {
+        let has_conjunction =
+            text.split_whitespace().skip(1).any(is_conjunction) || text.contains("&&");
+        let has_second_condition = text.contains(['=', '<', '>']) && text.contains([' ', ';', '&']);
+        if is_list_or_range || has_conjunction || has_second_condition {
             return Err(SyntaxError::SeveralConditions);
         }
         Ok(literal(text, Number::parse(text)))
@@ -371,6 +379,14 @@ mod tests {
             "a=\"x",
             "a=\"x\" or \"y\"",
             "a=x*",
+            "a=x,y",
+            "a=x|y",
+            "a=1..9",
+            "a=True",
+            "a.0.b=1",
+            "/a/b=1",
+            "-a",
+            "a≥1",
         ] {
             assert!(Condition::parse(text).is_err(), "{text}");
         }

@@ -154,8 +154,11 @@ impl FromRequestParts<Console> for TopicRequest {
         };
         let pairs = parts.uri.query().unwrap_or_default().split('&');
         let filled: Vec<_> = pairs.filter(is_filter).collect();
-        let search = serde_urlencoded::from_str(&filled.join("&"))
+        let search: Search = serde_urlencoded::from_str(&filled.join("&"))
             .map_err(|error| PageError::bad_request(format!("The search is invalid: {error}.")))?;
+        if search.offset.is_some_and(|offset| offset < 0) {
+            return Err(PageError::bad_request("An offset cannot be negative."));
+        }
         Ok(TopicRequest { cx, topic, search })
     }
 }
