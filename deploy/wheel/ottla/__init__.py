@@ -9,6 +9,7 @@ import http.client
 import importlib.metadata
 import json
 import os
+import signal
 import subprocess
 import tempfile
 from dataclasses import dataclass
@@ -40,7 +41,9 @@ class Verdict:
         return self.status == "passed"
 
     def __repr__(self) -> str:
-        return f"<Verdict {self.status}>"
+        failures = [finding["description"] for finding in self.details["findings"] if finding["severity"] == "failure"]
+        reasons = [] if self else failures + self.details["gaps"]
+        return f"<Verdict {': '.join([self.status, *reasons[:1]])}>"
 
 
 def find_binary() -> Path:
@@ -61,6 +64,9 @@ class Cluster:
     `options` are those of `ottla chaos`, as in `Cluster("--topic", "orders:6")`. The constructor returns when the
     brokers are ready. Use a `with` statement or `close`; the brokers also end when this process does.
     The constructor and the requests raise `OttlaError`.
+
+    The nodes' logs and data are in a new folder of `directory`, or else of the system's temporary directory. That
+    folder is removed at the end, unless the run has a verdict other than "passed".
     """
 
     #: The value for a client's `bootstrap.servers`.
@@ -68,12 +74,18 @@ class Cluster:
     #: The variables that `ottla chaos` gives to an application, such as `SCHEMA_REGISTRY_URL`.
     environment: dict[str, str]
 
-    def __init__(self, *options: str | os.PathLike) -> None:
+    def __init__(self, *options: str | os.PathLike, directory: str | os.PathLike | None = None) -> None:
         command = [find_binary(), "chaos", "--serve", *options]
         self._verdict: Verdict | None = None
         self._log = tempfile.TemporaryFile("a+", errors="replace")
         # The process ends when its standard input closes.
-        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log)
+        self._process = subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self._log,
+            env={**os.environ, "TMPDIR": os.path.abspath(directory)} if directory else None,
+        )
         try:
             ready = self._read_ready_line()
         except BaseException:
@@ -108,12 +120,18 @@ class Cluster:
             details = self._post("/verdict")
             self._verdict = Verdict(details["verdict"], details["summary"], details)
             print(self._verdict.summary)
+            if details["directory"]:
+                print(f"logs and data: {details['directory']}")
         return self._verdict
 
     def close(self) -> None:
         """Stops the brokers without judging the run."""
         if self._log.closed:
             return
+        if self._verdict is None:
+            # A forked child may keep the standard input open. Two signals end the run without its checks too.
+            self._process.send_signal(signal.SIGINT)
+            self._process.send_signal(signal.SIGTERM)
         try:
             self._process.communicate(timeout=_STOP_TIMEOUT_S)
         except subprocess.TimeoutExpired:

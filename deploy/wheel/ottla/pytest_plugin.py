@@ -23,5 +23,5 @@ def ottla(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
         options += map(str, marker.args)
     if not any(option.partition("=")[0] == "--report" for option in options):
         options += ["--report", tmp_path / "ottla-chaos.html"]
-    with Cluster(*options) as cluster:
+    with Cluster(*options, directory=tmp_path) as cluster:
         yield cluster

@@ -1,10 +1,12 @@
 """The Python package of the wheel (deploy/wheel), run from its source."""
 
+import multiprocessing
 import socket
+import time
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer
 from ottla import Cluster, OttlaError
 
 
@@ -24,20 +26,46 @@ def test_a_refused_fault_raises_and_a_run_without_faults_does_not_pass(ottla: Cl
 
 @pytest.mark.full
 @pytest.mark.ottla("--topic", "orders", "--deny", "risky-setting")
-def test_a_finding_makes_the_verdict_false(ottla: Cluster) -> None:
+def test_a_finding_makes_the_verdict_false(ottla: Cluster, tmp_path: Path) -> None:
     ottla.kill_leader("orders")
     with Producer({"bootstrap.servers": ottla.bootstrap_servers, "acks": 1}) as producer:
         producer.produce("orders", "order")
         assert producer.flush(60) == 0
     verdict = ottla.verdict()
-    assert not verdict and verdict.status == "failed" and "acks=1" in verdict.summary
+    assert not verdict and verdict.status == "failed" and "acks=1" in repr(verdict)
+    assert Path(verdict.details["directory"]).parent == tmp_path
+
+
+@pytest.mark.full
+@pytest.mark.ottla("--topic", "orders:1", "--drain-timeout", "10s")
+@pytest.mark.parametrize("is_closed", [True, False])
+def test_a_group_that_is_behind_fails_the_run_unless_the_test_has_closed_it(ottla: Cluster, is_closed: bool) -> None:
+    servers = {"bootstrap.servers": ottla.bootstrap_servers}
+    ottla.kill_leader("orders")
+    with Producer(servers | {"enable.idempotence": True}) as producer:
+        for number in range(20):
+            producer.produce("orders", str(number))
+        assert producer.flush(60) == 0
+    with Consumer(servers | {"group.id": "billing", "auto.offset.reset": "earliest"}) as consumer:
+        consumer.subscribe(["orders"])
+        assert len(consumer.consume(5, timeout=60)) == 5
+        consumer.commit(asynchronous=False)
+        if is_closed:
+            consumer.close()
+        verdict = ottla.verdict()
+    assert verdict.status == ("passed" if is_closed else "failed")
+    assert "billing is at offset 5 of 20" in verdict.summary
 
 
 def test_closing_during_a_fault_leaves_no_listener_or_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
-    with Cluster("--report", tmp_path / "report.html") as cluster:
+    # A forked child inherits the pipe whose end would otherwise stop the cluster.
+    child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(300,), daemon=True)
+    with Cluster("--report", tmp_path / "report.html", directory=tmp_path) as cluster:
+        child.start()
         cluster.inject("freeze 1 for 1h")
+    child.kill()
+    child.join()
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(tuple(cluster.bootstrap_servers.split(",")[0].split(":")))
     assert [path for path in tmp_path.iterdir() if path.is_dir()] == []

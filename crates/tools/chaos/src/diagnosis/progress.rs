@@ -239,6 +239,12 @@ pub(crate) fn commit_interval_ms(history: &History) -> Option<u64> {
     intervals.get(intervals.len() / 2).copied()
 }
 
+/// Returns whether `group` had members, and each of them has closed its connections itself.
+pub(crate) fn has_closed(history: &History, group: &str) -> bool {
+    let mut members = members(history, group).peekable();
+    members.peek().is_some() && members.all(|peer| peer.presence == Presence::Closed)
+}
+
 fn members<'a>(history: &'a History, group: &'a str) -> impl Iterator<Item = &'a Peer> {
     history
         .clients

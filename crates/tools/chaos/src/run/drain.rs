@@ -17,7 +17,7 @@ use crate::{
     clock::RunMs,
     diagnosis::progress::{self, Groups},
     error::{Context, Result},
-    finding::{Finding, FindingKind},
+    finding::{Finding, FindingKind, Severity},
     history::History,
     outcome::Injected,
 };
@@ -204,18 +204,37 @@ pub(super) async fn wait_for_groups(
     Ok(countdown.is_done())
 }
 
-/// Returns the number of offsets between the groups' positions and `ends`.
+/// Returns the number of offsets between the groups' positions and `ends`, without the groups that
+/// a test has closed.
 pub(super) async fn backlog(engine: &Engine<'_>, ends: &Offsets) -> Result<u64> {
     let backlogs = backlogs(engine, ends).await?;
     Ok(backlogs
         .iter()
+        .filter(|backlog| !is_closed_by_test(engine, backlog))
         .map(|backlog| backlog.end.abs_diff(backlog.position))
         .sum())
 }
 
-/// Records a finding and returns `false` if a group has not reached `ends`.
+fn is_closed_by_test(engine: &Engine<'_>, backlog: &Backlog) -> bool {
+    let has_closed = |history: &History| progress::has_closed(history, &backlog.group);
+    engine.plan.lets_groups_close_early() && engine.proxy.inspect(has_closed)
+}
+
+/// Records a finding and returns `false` if a group has not reached `ends`. A group that a test has
+/// closed only gets a warning.
 pub(super) async fn judge_groups(engine: &Engine<'_>, ends: &Offsets) -> Result<bool> {
-    let backlogs = backlogs(engine, ends).await?;
+    let all = backlogs(engine, ends).await?.into_iter();
+    let (closed, backlogs): (Vec<_>, Vec<_>) =
+        all.partition(|backlog| is_closed_by_test(engine, backlog));
+    if !closed.is_empty() {
+        let description = format!(
+            "The test closed a group's consumers before they had read everything: {}.",
+            describe(&closed)
+        );
+        let mut finding = Finding::new(FindingKind::Behind, engine.clock.now(), description);
+        finding.severity = Severity::Warning;
+        engine.findings.borrow_mut().push(finding);
+    }
     if !backlogs.is_empty() {
         let description = format!("A group did not catch up: {}.", describe(&backlogs));
         let mut finding = Finding::new(FindingKind::Behind, engine.clock.now(), description);

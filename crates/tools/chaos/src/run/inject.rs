@@ -196,7 +196,7 @@ impl Injection<'_> {
                 let name = fault.kind.name;
                 let target = &fault.target;
                 return Err(ChaosError(format!(
-                    "{name} {target}: no node has that role; if a topic is missing, add --topic"
+                    "{name} {target}: no node has that role; check that it names a partition or group that exists (--topic creates a topic)"
                 )));
             }
             if !engine.sleep(POLL).await {

@@ -178,6 +178,12 @@ impl Plan {
         self.checks.policy.get(&kind) == Some(&Severity::Warning)
     }
 
+    /// Returns whether a group may end before it has read everything. A test that uses `--serve`
+    /// decides itself when to close its consumers, unless an option needs all input to be read.
+    pub(super) fn lets_groups_close_early(&self) -> bool {
+        matches!(self.faults, Faults::OnCall) && self.feeds.is_empty() && !self.checks_results()
+    }
+
     /// Returns whether the application's results are checked, by `--expect`, `--baseline` or
     /// `--check`.
     pub(super) fn checks_results(&self) -> bool {
