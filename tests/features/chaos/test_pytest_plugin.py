@@ -2,12 +2,23 @@
 
 import multiprocessing
 import socket
+import subprocess
+import sys
 import time
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, Producer
 from ottla import Cluster, OttlaError
+
+_CRASHING_CONSUMER = """
+import os, confluent_kafka
+consumer = confluent_kafka.Consumer({})
+consumer.subscribe(["orders"])
+consumer.consume(5, timeout=60)
+consumer.commit(asynchronous=False)
+os._exit(3)
+"""
 
 
 def test_an_invalid_option_raises_with_the_message_of_the_binary() -> None:
@@ -38,22 +49,27 @@ def test_a_finding_makes_the_verdict_false(ottla: Cluster, tmp_path: Path) -> No
 
 @pytest.mark.full
 @pytest.mark.ottla("--topic", "orders:1", "--drain-timeout", "10s")
-@pytest.mark.parametrize("is_closed", [True, False])
-def test_a_group_that_is_behind_fails_the_run_unless_the_test_has_closed_it(ottla: Cluster, is_closed: bool) -> None:
+@pytest.mark.parametrize("end", ["closed", "open", "crashed"])
+def test_a_group_that_is_behind_fails_the_run_unless_the_test_has_closed_it(ottla: Cluster, end: str) -> None:
     servers = {"bootstrap.servers": ottla.bootstrap_servers}
     ottla.kill_leader("orders")
     with Producer(servers | {"enable.idempotence": True}) as producer:
         for number in range(20):
             producer.produce("orders", str(number))
         assert producer.flush(60) == 0
-    with Consumer(servers | {"group.id": "billing", "auto.offset.reset": "earliest"}) as consumer:
-        consumer.subscribe(["orders"])
-        assert len(consumer.consume(5, timeout=60)) == 5
-        consumer.commit(asynchronous=False)
-        if is_closed:
-            consumer.close()
+    settings = servers | {"group.id": "billing", "auto.offset.reset": "earliest"}
+    if end == "crashed":
+        assert subprocess.run([sys.executable, "-c", _CRASHING_CONSUMER.format(settings)], check=False).returncode == 3
         verdict = ottla.verdict()
-    assert verdict.status == ("passed" if is_closed else "failed")
+    else:
+        with Consumer(settings) as consumer:
+            consumer.subscribe(["orders"])
+            assert len(consumer.consume(5, timeout=60)) == 5
+            consumer.commit(asynchronous=False)
+            if end == "closed":
+                consumer.close()
+            verdict = ottla.verdict()
+    assert verdict.status == ("passed" if end == "closed" else "failed")
     assert "billing is at offset 5 of 20" in verdict.summary
 
 

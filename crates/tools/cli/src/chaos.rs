@@ -129,6 +129,10 @@ fn report(arguments: &ChaosArguments, path: &Path, outcome: &ottla_chaos::Outcom
     if arguments.output == Format::Table && !arguments.serve {
         let _ = print(&text);
     } else {
+        if arguments.serve {
+            // If the cluster did not start, no test can ask for the verdict that explains why.
+            outcome.gaps.iter().for_each(|line| progress(line));
+        }
         next_steps.iter().for_each(|line| progress(line));
     }
     text

@@ -239,10 +239,13 @@ pub(crate) fn commit_interval_ms(history: &History) -> Option<u64> {
     intervals.get(intervals.len() / 2).copied()
 }
 
-/// Returns whether `group` had members, and each of them has closed its connections itself.
-pub(crate) fn has_closed(history: &History, group: &str) -> bool {
+/// Returns whether `group` had members, and each of them has closed its connections while its
+/// process lives on. The connections of a process that has crashed are closed too.
+pub(crate) fn has_closed(history: &History, group: &str, is_alive: IsAlive<'_>) -> bool {
+    let is_closed =
+        |peer: &Peer| peer.presence == Presence::Closed && peer.pid.is_some_and(is_alive);
     let mut members = members(history, group).peekable();
-    members.peek().is_some() && members.all(|peer| peer.presence == Presence::Closed)
+    members.peek().is_some() && members.all(is_closed)
 }
 
 fn members<'a>(history: &'a History, group: &'a str) -> impl Iterator<Item = &'a Peer> {

@@ -216,7 +216,7 @@ pub(super) async fn backlog(engine: &Engine<'_>, ends: &Offsets) -> Result<u64> 
 }
 
 fn is_closed_by_test(engine: &Engine<'_>, backlog: &Backlog) -> bool {
-    let has_closed = |history: &History| progress::has_closed(history, &backlog.group);
+    let has_closed = |history: &History| progress::has_closed(history, &backlog.group, &is_alive);
     engine.plan.lets_groups_close_early() && engine.proxy.inspect(has_closed)
 }
 
@@ -228,7 +228,7 @@ pub(super) async fn judge_groups(engine: &Engine<'_>, ends: &Offsets) -> Result<
         all.partition(|backlog| is_closed_by_test(engine, backlog));
     if !closed.is_empty() {
         let description = format!(
-            "The test closed a group's consumers before they had read everything: {}.",
+            "A group's consumers were closed before they had read everything: {}.",
             describe(&closed)
         );
         let mut finding = Finding::new(FindingKind::Behind, engine.clock.now(), description);
