@@ -134,9 +134,10 @@ impl Loggers for ProcessLoggers {
             if is_kafka_logger(name) {
                 tracing::warn!(logger = name, "accepted a log level without effect");
             }
+            let name = with_current_names(name);
             match level {
-                Some(level) => after.insert(name.clone(), *level),
-                None => after.remove(name),
+                Some(level) => after.insert(name, *level),
+                None => after.remove(&name),
             };
         }
         // Append the changes, because the last directive for a target wins.
@@ -177,17 +178,13 @@ fn is_kafka_logger(name: &str) -> bool {
         && name.chars().all(is_valid)
 }
 
-/// Replaces the deprecated logger name in log filter directives by the current one.
+/// Replaces the deprecated logger name by the current one, in a name or in log filter directives.
 pub(crate) fn with_current_names(directives: &str) -> String {
-    directives.replace(DEPRECATED_LOGGER, target(DEPRECATED_LOGGER))
+    directives.replace(DEPRECATED_LOGGER, "ottla_controller_client")
 }
 
 fn target(name: &str) -> &str {
-    match name {
-        ROOT_LOGGER => "",
-        DEPRECATED_LOGGER => "ottla_controller_client",
-        name => name,
-    }
+    if name == ROOT_LOGGER { "" } else { name }
 }
 
 /// Parses a filter directive of the form `target=level`, `target` or `level`. Returns `None` for
@@ -299,6 +296,9 @@ mod tests {
             *applied.lock().unwrap(),
             "info,ottla_controller_client=debug"
         );
+        let reset = ("ottla_controller_client".to_owned(), None);
+        loggers.change(&[reset]).unwrap();
+        assert_eq!(*applied.lock().unwrap(), "info");
     }
 
     #[test]
