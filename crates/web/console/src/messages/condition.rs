@@ -244,6 +244,9 @@ fn any_value_at(json: &str, path: &str, depth: usize, test: &dyn Fn(&str) -> boo
         let items: Vec<&RawValue> = serde_json::from_str(json).unwrap_or_default();
         return items.into_iter().any(|item| descend(item, path));
     }
+    if !json.starts_with('{') {
+        return false;
+    }
     let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json).unwrap_or_default();
     // Field names are matched as prefixes of the path, because a name can contain dots.
     fields
