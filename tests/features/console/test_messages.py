@@ -47,7 +47,7 @@ def test_pages_are_ordered_across_partitions_and_miss_nothing(site: Site, number
     ({"from": "2020-01-01 00:01", "to": "2020-01-01T01:01:02+01:00"}, ["62", "61", "60"]),
     ({"to": 1_577_836_801_000, "partition": "", "offset": ""}, ["1", "0"]),
     ({"from": "2021-01-01"}, []),
-    ({"offset": -(2**63)}, []),
+    ({"offset": 2**63 - 1, "order": "oldest"}, []),
     ({"cursor": f"0:23-{2**63 - 1},1:9-3,77:0-5"}, ["115"]),
 ])
 def test_a_message_search_starts_at_the_requested_position(
@@ -57,7 +57,8 @@ def test_a_message_search_starts_at_the_requested_position(
 
 
 def test_a_message_search_with_invalid_parameters_is_rejected(site: Site, numbers: str) -> None:
-    for query in ({"from": "yesterday"}, {"order": "random"}, {"offset": "x"}, {"cursor": "0:1"}):
+    offsets = ({"offset": offset} for offset in ("x", -1, -(2**63)))
+    for query in ({"from": "yesterday"}, {"order": "random"}, {"cursor": "0:1"}, *offsets):
         assert site.get(f"topics/{numbers}/messages", **query).status == 400, query
     assert site.get(f"topics/{numbers}/messages", partition=6).status == 404
     assert site.post("topics/missing/produce", value="x").status == 404
