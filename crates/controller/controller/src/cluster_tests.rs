@@ -38,15 +38,25 @@ async fn a_single_voter_forms_a_quorum_alone() {
     net.stop_all().await;
 }
 
+/// RocksDB aborts a process that exits while another thread is closing a store.
+#[tokio::test]
+async fn dropping_a_running_controller_closes_its_store_before_it_returns() {
+    let mut net = TestQuorum::new(1);
+    net.start_all().await;
+    net.execute(create_topic("t", 1)).await;
+    let config = net.config(1);
+    net.drop_controller(1);
+    // RocksDB refuses to open a store that is still open.
+    let path = config.data_dir.join(crate::STORE_DIRECTORY);
+    crate::raft::open_disk(&path, config.node_id).await.unwrap();
+}
+
 #[tokio::test]
 async fn a_cancelled_start_releases_the_store() {
     let mut net = TestQuorum::new(1);
     let start = tokio::time::timeout(Duration::ZERO, net.try_start(1)).await;
     assert!(start.is_err(), "the start should have been cancelled");
-    // The cancelled start soon releases the store, which must still be usable.
-    while net.try_start(1).await.is_err() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    net.start(1).await;
     net.handle(1).wait_formed().await.unwrap();
     net.stop_all().await;
 }

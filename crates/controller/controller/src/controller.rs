@@ -77,20 +77,24 @@ impl From<QuorumStartError> for StartError {
 }
 
 /// A running member of the controller quorum, which owns the threads that it runs on. Dropping it
-/// shuts them down in the background, without transferring the leadership.
+/// blocks until they have ended, and does not transfer the leadership.
 pub struct Controller {
-    runtime: Option<Runtime>,
+    threads: Threads,
     parts: Arc<Parts>,
     handle: ControllerHandle,
 }
 
-/// A tokio runtime that shuts down in the background when dropped, which is safe in async code.
+/// The controller's tokio runtime. Dropping it waits up to [`STOP_LIMIT`] for its tasks to end.
+/// The last of them closes the store, and RocksDB aborts a process that exits during that.
 struct Threads(Option<Runtime>);
 
 impl Drop for Threads {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
+            // Tokio panics if a thread that runs async code waits for a runtime itself.
+            std::thread::scope(|scope| {
+                scope.spawn(|| runtime.shutdown_timeout(STOP_LIMIT));
+            });
         }
     }
 }
@@ -137,21 +141,19 @@ impl Controller {
             .thread_name("ottla-control")
             .enable_all()
             .build()?;
-        // A signal may cancel this future during startup, which drops the runtime.
-        let mut threads = Threads(Some(runtime));
         let (done, started) = oneshot::channel();
-        if let Some(runtime) = &threads.0 {
-            runtime.spawn(async move {
-                let _ = done.send(assemble(config, listeners, shutdown).await);
-            });
-        }
+        runtime.spawn(async move {
+            let _ = done.send(assemble(config, listeners, shutdown).await);
+        });
+        // The caller may cancel this future, which drops the runtime.
+        let threads = Threads(Some(runtime));
         let result = started.await.unwrap_or_else(|_| {
             Err(StartError::Store(
                 "the controller's thread ended".to_owned(),
             ))
         });
         result.map(|(parts, handle)| Controller {
-            runtime: threads.0.take(),
+            threads,
             parts: Arc::new(parts),
             handle,
         })
@@ -173,7 +175,7 @@ impl Controller {
     }
 
     async fn end(&mut self, resign: bool) {
-        let Some(runtime) = self.runtime.take() else {
+        let Some(runtime) = self.threads.0.take() else {
             return;
         };
         let parts = self.parts.clone();
@@ -181,6 +183,7 @@ impl Controller {
         if tokio::time::timeout(STOP_LIMIT, ending).await.is_err() {
             tracing::warn!("the controller did not stop in time");
         }
+        // Do not wait for the blocking tasks that remain, such as the probe of a hung disk.
         runtime.shutdown_background();
     }
 }
@@ -188,9 +191,6 @@ impl Controller {
 impl Drop for Controller {
     fn drop(&mut self) {
         self.parts.shutdown.cancel();
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
     }
 }
 

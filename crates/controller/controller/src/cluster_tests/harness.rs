@@ -35,8 +35,9 @@ struct Node {
 
 /// A test quorum of controllers with node ids 1 to n.
 pub(crate) struct TestQuorum {
-    directory: TempDir,
+    // Declared first so that running controllers stop before their directory is removed.
     nodes: BTreeMap<i32, Node>,
+    directory: TempDir,
 }
 
 impl TestQuorum {
@@ -155,6 +156,11 @@ impl TestQuorum {
     pub(crate) async fn kill(&mut self, id: i32) {
         let controller = self.nodes.get_mut(&id).unwrap().running.take().unwrap();
         controller.kill().await;
+    }
+
+    /// Drops a running controller, as the end of a test or the failed start of another node does.
+    pub(super) fn drop_controller(&mut self, id: i32) {
+        self.nodes.get_mut(&id).unwrap().running = None;
     }
 
     pub(crate) async fn stop_all(&mut self) {

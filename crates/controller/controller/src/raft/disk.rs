@@ -26,15 +26,19 @@ enum Job {
 /// closed before the process runs its exit handlers.
 #[derive(Clone)]
 pub(crate) struct Disk {
-    // Declared first so that it is dropped before the join: the thread exits when all senders are
-    // gone.
-    jobs: mpsc::Sender<Job>,
+    thread: Arc<StoreThread>,
     identity: Identity,
     pub(super) sync_latency: Arc<Latency>,
     /// An artificial delay of each synced raft write.
     #[cfg(test)]
     pub(super) sync_delay: Arc<parking_lot::Mutex<std::time::Duration>>,
-    _thread: Arc<Joined>,
+}
+
+struct StoreThread {
+    // Declared first so that it is dropped before the join: the thread exits when the sender is
+    // gone.
+    jobs: mpsc::Sender<Job>,
+    _joined: Joined,
 }
 
 struct Joined(Option<thread::JoinHandle<()>>);
@@ -74,14 +78,18 @@ impl Disk {
             .name("ottla-raft-disk".to_owned())
             .spawn(run);
         let thread = spawned.map_err(|error| directory(error.to_string()))?;
+        // Built before the wait, so that a cancelled or failed call also joins the thread.
+        let thread = Arc::new(StoreThread {
+            jobs,
+            _joined: Joined(Some(thread)),
+        });
         let identity = wait.await.map_err(|_| StoreError::Closed)??;
         Ok(Disk {
-            jobs,
+            thread,
             identity,
             sync_latency: Arc::default(),
             #[cfg(test)]
             sync_delay: Arc::default(),
-            _thread: Arc::new(Joined(Some(thread))),
         })
     }
 
@@ -99,7 +107,8 @@ impl Disk {
             // The caller may have stopped waiting for the result.
             let _ = response.send(job(store));
         }));
-        self.jobs.send(job).await.map_err(|_| StoreError::Closed)?;
+        let queued = self.thread.jobs.send(job).await;
+        queued.map_err(|_| StoreError::Closed)?;
         wait.await.map_err(|_| StoreError::Closed)?
     }
 
@@ -124,7 +133,7 @@ impl Disk {
     /// Closes the store and waits until its files are released.
     pub(crate) async fn close(&self) {
         let (closed, wait) = oneshot::channel();
-        if self.jobs.send(Job::Close(closed)).await.is_ok() {
+        if self.thread.jobs.send(Job::Close(closed)).await.is_ok() {
             // An error means that the thread has already exited.
             let _ = wait.await;
         }
