@@ -189,7 +189,7 @@ impl Admin {
         election: ElectionType,
         partitions: Option<&[TopicPartition]>,
     ) -> Result<BTreeMap<TopicPartition, Result<(), BrokerError>>, AdminError> {
-        let build = |version: i16| {
+        let build = |_version: i16| {
             let topics = partitions.map(|all| {
                 let topics = by_topic(all.iter().map(|partition| (partition.clone(), ())));
                 let rows = topics.into_iter().map(|(name, rows)| {
@@ -199,16 +199,15 @@ impl Admin {
                 });
                 rows.collect()
             });
-            let mut request = ElectLeadersRequest::default()
+            // Version 0 has only preferred elections, so it fails to encode an unclean one.
+            let election_type = match election {
+                ElectionType::Preferred => 0,
+                ElectionType::Unclean => 1,
+            };
+            ElectLeadersRequest::default()
+                .with_election_type(election_type)
                 .with_topic_partitions(topics)
-                .with_timeout_ms(self.timeout_ms());
-            if version >= 1 {
-                request.election_type = match election {
-                    ElectionType::Preferred => 0,
-                    ElectionType::Unclean => 1,
-                };
-            }
-            request
+                .with_timeout_ms(self.timeout_ms())
         };
         let error_of =
             |response: &ottla_wire::messages::ElectLeadersResponse| code(response.error_code);

@@ -8,8 +8,8 @@ use crate::{
 };
 use bytes::Bytes;
 use ottla_client::{
-    Admin, AdminError, BrokerId, ClientConfig, ConfigResource, ErrorCode, RequestError,
-    TopicPartition,
+    Admin, AdminError, BrokerId, ClientConfig, ConfigResource, ElectionType, ErrorCode,
+    RequestError, TopicPartition,
 };
 use ottla_wire::{
     Api, RequestHeader, StrBytes, decode_request,
@@ -148,5 +148,13 @@ async fn a_feature_dry_run_is_not_sent_in_a_version_that_would_apply_it() {
     let cluster = FakeCluster::start(1).await;
     let admin = Admin::new(ClientConfig::new(cluster.bootstrap())).unwrap();
     let result = admin.update_features(&BTreeMap::new(), true).await;
+    assert!(matches!(result, Err(AdminError::Request(error)) if !error.may_have_happened()));
+}
+
+#[tokio::test]
+async fn an_unclean_election_is_not_sent_in_a_version_that_has_only_preferred_ones() {
+    let cluster = FakeCluster::start(1).await;
+    let admin = Admin::new(ClientConfig::new(cluster.bootstrap())).unwrap();
+    let result = admin.elect_leaders(ElectionType::Unclean, None).await;
     assert!(matches!(result, Err(AdminError::Request(error)) if !error.may_have_happened()));
 }

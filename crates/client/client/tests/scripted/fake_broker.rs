@@ -228,7 +228,7 @@ impl Model {
         for api in Api::ALL {
             let max = match api {
                 Api::Produce => self.produce_max,
-                Api::UpdateFeatures => 0,
+                Api::ElectLeaders | Api::UpdateFeatures => 0,
                 Api::ApiVersions => self.api_versions_max,
                 _ => api.versions().max,
             };
