@@ -36,8 +36,11 @@ def test_a_group_migrates_to_the_consumer_protocol_and_back_across_coordinator_f
         SteadyLoad(cluster.bootstrap, NAME, PARTITIONS, 20) as load,
     ):
         host, classic = group.new_host(), {"partition.assignment.strategy": assignor}
-        old = [group.start(f"old-{number}", host, config=classic) for number in range(2)]
-        settle("classic")
+        old = []
+        # From its second rebalance on, librdkafka's cooperative-sticky assignor has user data in its assignments.
+        for number in range(2):
+            old.append(group.start(f"old-{number}", host, config=classic))
+            settle("classic")
         new = []
         for member, client in zip(old, ("librdkafka", "java"), strict=True):
             group.close(member)

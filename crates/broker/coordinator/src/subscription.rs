@@ -9,6 +9,9 @@ use bytes::{Buf, BufMut, Bytes};
 use crate::codec::{DecodeError, ReadOwned, Reader, put_string};
 
 pub(crate) const CONSUMER: &str = "consumer";
+/// The assignor of KIP-429. In librdkafka 2.16, the group's leader copies the user data of each
+/// subscription into the member's assignment, where this assignor never reads it.
+const COOPERATIVE_STICKY: &str = "cooperative-sticky";
 
 pub(crate) type Partitions = Vec<(String, Vec<i32>)>;
 
@@ -54,19 +57,18 @@ pub fn subscribed_topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
     array(&mut reader, Reader::string).ok()
 }
 
-/// Decodes an assignment. Returns `None` if it has user data, which only its assignor understands.
-pub(crate) fn decode_assignment(assignment: &[u8]) -> Option<Partitions> {
+/// Decodes an assignment that `assignor` made. Returns `None` if it has user data that the member
+/// may need, which only its assignor can write.
+pub(crate) fn decode_assignment(assignor: &str, assignment: &[u8]) -> Option<Partitions> {
     if assignment.is_empty() {
         return Some(Partitions::new());
     }
     let mut reader = Reader::new(assignment, false);
     version(&mut reader)?;
-    partitions(&mut reader).filter(|_| {
-        reader
-            .buf
-            .try_get_i32()
-            .is_ok_and(|user_bytes| user_bytes <= 0)
-    })
+    let partitions = partitions(&mut reader)?;
+    let has_user_data = reader.buf.try_get_i32().ok()? > 0;
+    let needs_user_data = has_user_data && assignor != COOPERATIVE_STICKY;
+    (!needs_user_data).then_some(partitions)
 }
 
 /// Encodes an assignment in the version of the member's subscription. Versions 0 to 3 have the same
@@ -115,6 +117,16 @@ fn array<'a, T, C: FromIterator<T>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn user_data_in_an_assignment_is_ignored_only_for_the_cooperative_sticky_assignor() {
+        let version_and_no_topics = [0; 6];
+        let user_data = [0, 0, 0, 1, 7];
+        let assignment = [&version_and_no_topics[..], &user_data].concat();
+        let sticky = decode_assignment("cooperative-sticky", &assignment);
+        assert_eq!(sticky, Some(Partitions::new()));
+        assert_eq!(decode_assignment("stream", &assignment), None);
+    }
 
     #[test]
     fn subscribed_topics_are_parsed_and_malformed_metadata_yields_none() {

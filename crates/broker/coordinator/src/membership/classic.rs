@@ -41,7 +41,7 @@ impl Membership {
         let mut members = Vec::new();
         let mut all_assigned = Units::new();
         for stored in &classic.members {
-            let assigned = to_units(&decode_assignment(&stored.assignment)?, topics);
+            let assigned = to_units(&decode_assignment(protocol, &stored.assignment)?, topics);
             all_assigned.extend(&assigned);
             members.push((
                 stored,

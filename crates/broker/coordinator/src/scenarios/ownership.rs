@@ -74,7 +74,7 @@ impl Client {
                 self.joined = Some(joined);
             }
             Reply::Sync(Ok(synced)) => {
-                let indexes = decode_assignment(&synced.assignment)
+                let indexes = decode_assignment("range", &synced.assignment)
                     .unwrap()
                     .into_iter()
                     .flat_map(|row| row.1);
