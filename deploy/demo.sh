@@ -12,10 +12,13 @@ say() { printf '\n==> %s\n' "$*"; }
 
 say "1/3 installing dependencies"
 prepare_build python3 python3-venv
-tests/python.sh --version
+# Python's packages are downloaded during the build.
+tests/python.sh --version &
+python_setup=$!
 
 say "2/3 building into $CARGO_TARGET_DIR"
 cargo build --locked --profile quick --package ottla
+wait "$python_setup"
 
 say "3/3 streaming the flights data set"
 exec "$CARGO_TARGET_DIR/quick/ottla" chaos --faults kill:leader,kill:controller,stop:leader --seed 1 --hold 3s --duration 32s \
