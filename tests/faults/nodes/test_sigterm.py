@@ -2,8 +2,11 @@
 finish.
 """
 
+import shutil
 import signal
+import subprocess
 import time
+from collections import Counter
 
 import pytest
 
@@ -12,6 +15,7 @@ from faults.nodes.verify import FAILOVER_LIMIT_S, RESTART_STALL_LIMIT_S, leaders
 from harness import topics
 from harness.flow import flows, run_for, slowest
 from harness.ottla import Launch, OttlaProcesses
+from harness.ports import free_block
 from harness.shim import Shim
 from harness.waiting import LimitExceeded
 
@@ -89,6 +93,30 @@ def test_the_last_running_node_stops_on_sigterm_without_a_quorum(world: World) -
             cluster.kill(3)
         cluster.restart(*cluster.node_ids)
         flows(load, range(PARTITIONS), 60)
+
+
+def test_a_second_signal_gives_its_exit_code_while_the_metadata_store_opens_or_closes(world: World) -> None:
+    """Interrupts a single node at many moments of its start, and so also of the stop that follows."""
+    codes: Counter[int] = Counter()
+    directory = world.directory / "data"
+    port = free_block(2)
+    command = [
+        world.binary, "server", f"--override=log.dirs={directory}",
+        f"--override=listeners=PLAINTEXT://127.0.0.1:{port}", f"--override=http.listener=127.0.0.1:{port + 1}",
+    ]
+    for attempt in range(200):
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as node:
+            next(line for line in node.stderr if "starting controller" in line)
+            node.send_signal(signal.SIGTERM)
+            # The store opens within about 10 ms, and closes a few milliseconds later.
+            time.sleep(attempt / 10_000)
+            node.send_signal(signal.SIGINT)
+            node.communicate(timeout=_LIMIT_S)
+        codes[node.returncode] += 1
+        shutil.rmtree(directory)
+    if codes[_SECOND_SIGNAL]:
+        world.confirm_fault(f"the second signal interrupted {codes[_SECOND_SIGNAL]} stops")
+    world.check(set(codes) <= {0, _SECOND_SIGNAL}, "shutdown", f"exit codes and their counts: {dict(codes)}")
 
 
 def _stop_that_hangs(world: World, cluster: OttlaProcesses, second_signal: bool, expected: int) -> None:

@@ -52,6 +52,16 @@ async fn dropping_a_running_controller_closes_its_store_before_it_returns() {
 }
 
 #[tokio::test]
+async fn a_cancelled_stop_releases_the_store() {
+    let mut net = TestQuorum::new(1);
+    net.start_all().await;
+    // Polls the stop once, and drops it.
+    futures::FutureExt::now_or_never(net.stop(1));
+    net.start(1).await;
+    net.stop_all().await;
+}
+
+#[tokio::test]
 async fn a_cancelled_start_releases_the_store() {
     let mut net = TestQuorum::new(1);
     let start = tokio::time::timeout(Duration::ZERO, net.try_start(1)).await;

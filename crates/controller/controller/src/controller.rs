@@ -175,7 +175,8 @@ impl Controller {
     }
 
     async fn end(&mut self, resign: bool) {
-        let Some(runtime) = self.threads.0.take() else {
+        // The runtime stays in `threads` during the wait, because the caller may cancel it.
+        let Some(runtime) = &self.threads.0 else {
             return;
         };
         let parts = self.parts.clone();
@@ -184,7 +185,9 @@ impl Controller {
             tracing::warn!("the controller did not stop in time");
         }
         // Do not wait for the blocking tasks that remain, such as the probe of a hung disk.
-        runtime.shutdown_background();
+        if let Some(runtime) = self.threads.0.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 

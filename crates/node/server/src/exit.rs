@@ -43,3 +43,13 @@ impl From<&ExitReason> for ExitCode {
         ExitCode::from(reason.code())
     }
 }
+
+/// Exits immediately, without waiting for running tasks or writing the clean-shutdown marker.
+#[allow(unsafe_code, reason = "neither std nor rustix has _exit")]
+pub(crate) fn exit_now(reason: &ExitReason) -> ! {
+    tracing::error!(%reason, "exiting immediately");
+    // `std::process::exit` would run RocksDB's static destructors, which crashes a thread that is
+    // opening or closing the store.
+    // SAFETY: the call takes no pointers, and runs no more code of this process.
+    unsafe { libc::_exit(reason.code().into()) }
+}

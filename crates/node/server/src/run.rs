@@ -11,7 +11,7 @@ use ottla_config::{ConfigFile, ServerConfig, Sources};
 use crate::{
     chaos_node,
     dev::{DevOptions, dev_sources},
-    exit::ExitReason,
+    exit::{ExitReason, exit_now},
     hostname, image,
     listen::BoundListeners,
     node::{Node, shutdown_timeout},
@@ -184,13 +184,8 @@ async fn serve(
         signal = signals.next() => {
             info!(signal, "stopping during startup");
             stopping.cancel();
-            // Let startup finish: exiting while RocksDB is opening aborts the process. A second
-            // signal skips the wait.
-            let started = tokio::select! {
-                started = tokio::time::timeout(limit, starting) => started.ok(),
-                _ = signals.next() => exit_now(&ExitReason::SecondSignal),
-            };
-            if let Some(Ok(mut nodes)) = started {
+            // Let startup finish, so that the nodes stop cleanly.
+            if let Ok(mut nodes) = finish_or_exit(starting, &mut signals, limit).await {
                 stop(&mut nodes, &mut signals, limit).await;
             }
             return Ok(ExitReason::Stopped);
@@ -258,17 +253,22 @@ async fn stop(nodes: &mut [Node], signals: &mut Signals, limit: Duration) {
         futures::future::join_all(nodes.iter_mut().map(|node| node.stop_broker(hand_over))).await;
         futures::future::join_all(nodes.iter_mut().map(Node::stop_controller)).await;
     };
+    finish_or_exit(stop, signals, limit).await;
+}
+
+/// Awaits a step of the shutdown. Exits the process if that exceeds `limit` or a signal arrives.
+async fn finish_or_exit<T>(
+    step: impl Future<Output = T>,
+    signals: &mut Signals,
+    limit: Duration,
+) -> T {
+    // Pinned here so that `select!` does not drop it, which would wait for the controllers.
+    let step = std::pin::pin!(step);
     tokio::select! {
-        () = stop => {}
+        result = step => result,
         () = tokio::time::sleep(limit) => exit_now(&ExitReason::ShutdownTimeout),
         _ = signals.next() => exit_now(&ExitReason::SecondSignal),
     }
-}
-
-/// Exits immediately, without waiting for running tasks or writing the clean-shutdown marker.
-fn exit_now(reason: &ExitReason) -> ! {
-    error!(%reason, "exiting immediately");
-    std::process::exit(reason.code().into())
 }
 
 fn log_startup(config: &ServerConfig) {

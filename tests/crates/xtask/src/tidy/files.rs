@@ -9,7 +9,10 @@ use anyhow::{Context, Result};
 use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
 
 /// The files that may contain `unsafe`, each with SAFETY comments.
-const UNSAFE_FILES: &[&str] = &["crates/broker/storage/src/files/os.rs"];
+const UNSAFE_FILES: &[&str] = &[
+    "crates/broker/storage/src/files/os.rs",
+    "crates/node/server/src/exit.rs",
+];
 
 /// Crates without I/O, clocks, randomness or hash maps.
 const PURE_CRATES: &[&str] = &[
