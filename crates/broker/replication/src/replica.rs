@@ -113,6 +113,15 @@ impl Replica {
         }
     }
 
+    /// Returns whether this replica is the only member of the ISR and waits for a change of its
+    /// log, so that no other replica can lead in the meantime.
+    pub fn prepares_alone(&self) -> bool {
+        let Role::Preparing(preparation) = &self.role else {
+            return false;
+        };
+        preparation.assignment.isr.iter().eq([&self.local])
+    }
+
     /// Returns the latest known leader epoch, or `None` before the first metadata arrives.
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         self.leader_epoch

@@ -355,9 +355,15 @@ impl Partition {
     pub(super) fn quarantine_damage(&mut self, env: &Env, now: Now) {
         if self.is_preparing() || (self.replica.follower().is_some() && self.waits_for_disk(now)) {
             self.damage.postpone_quarantine();
-        } else if self.replica.follower().is_some()
-            && let Some(outcome) = self.damage.quarantine(env, &mut self.log)
-        {
+        } else if self.replica.follower().is_some() {
+            self.quarantine_now(env, now);
+        }
+    }
+
+    /// Like [`Partition::quarantine_damage`], for a caller that knows that the replica does not lead
+    /// and that its disk is not stalled.
+    pub(super) fn quarantine_now(&mut self, env: &Env, now: Now) {
+        if let Some(outcome) = self.damage.quarantine(env, &mut self.log) {
             self.after_truncation(env, now, outcome);
         }
     }
@@ -370,7 +376,10 @@ impl Partition {
             let known = self.replica.marks().log_end_offset;
             let is_truncated = |log: &Log| log.log_end_offset() < known;
             if !self.log.get().is_some_and(is_truncated) {
-                if self.is_preparing() && !error.is_transient() {
+                // The next tick reports corruption, which is quarantined once another replica leads.
+                let is_repairable =
+                    matches!(error, LogError::Corrupt { .. }) && !self.replica.prepares_alone();
+                if self.is_preparing() && !error.is_transient() && !is_repairable {
                     return self.fail(env, &error);
                 }
                 self.replica.back_off(now.at, BACK_OFF_MS);

@@ -280,16 +280,20 @@ impl Partition {
         match fit {
             _ if self.log.is_detached() => match self.log.get().and_then(Log::unfinished_restart) {
                 Some(offset) => self.restart_at(env, now, offset),
-                // A quarantine of corrupt segments was interrupted. Only a follower can finish it,
-                // and this replica has no role yet.
-                None => self.fail(env, &UnfitLog),
+                // `take_role` has already taken the replica offline if it is to lead.
+                None => self.quarantine_now(env, now),
             },
             Fit::Truncate { to } => {
                 let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
                 if !self.divergence.prepare_cut(cx, to) {
                     return self.replica.on_fit_in_progress(now.at);
                 }
-                self.truncate(env, now, to);
+                // The corruption may be what keeps the truncation from finding its position.
+                if self.damage.is_truncation_due() && self.metadata.leader.is_some() {
+                    self.quarantine_now(env, now);
+                } else {
+                    self.truncate(env, now, to);
+                }
                 if self.log.get().is_some_and(|log| log.log_end_offset() <= to) {
                     self.divergence.finish_cut();
                 }

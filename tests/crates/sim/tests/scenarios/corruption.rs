@@ -9,7 +9,7 @@ use crate::{full_disks::bytes_to_begin_a_truncation, truncation::diverge};
 
 /// Byte positions of fields in a batch. The CRC covers only the last of these constants.
 const BASE_OFFSET: usize = 7;
-const MAGIC: usize = 16;
+pub(crate) const MAGIC: usize = 16;
 const RECORD: usize = 66;
 
 /// Writes five segments, and waits until they are synced.
@@ -19,7 +19,7 @@ pub(crate) fn write_segments(cluster: &mut Cluster, id: PartitionId) {
 }
 
 #[track_caller]
-fn wait_for_repair(cluster: &mut Cluster, broker: i32) {
+pub(crate) fn wait_for_repair(cluster: &mut Cluster, broker: i32) {
     let metrics = cluster.broker(broker).metrics();
     cluster.wait_until("the repair", |_| metrics.damaged_replicas_healed.get() == 1);
     assert_eq!(metrics.damaged_replicas_found.get(), 1);

@@ -16,7 +16,10 @@ use ottla_sim::{Cluster, Feature, MS, OUTPUT_TOPIC, Recovery, SECOND, Scenario};
 use ottla_storage::Files as _;
 use ottla_types::{BrokerId, Offset, PartitionId, PartitionIndex};
 
-use crate::groups::{GROUP, commit, committed};
+use crate::{
+    corruption::{MAGIC, wait_for_repair},
+    groups::{GROUP, commit, committed},
+};
 
 fn recovery(step: Recovery) -> Scenario {
     Scenario::default().with(Feature::Transactions).with(step)
@@ -117,6 +120,16 @@ fn cut_of(cluster: &Cluster, id: PartitionId) -> Offset {
     cluster.image().mirror_bounds(id).unwrap().end
 }
 
+/// Returns a partition that a forced promotion will truncate.
+fn partition_beyond_its_cut(cluster: &Cluster) -> PartitionId {
+    let id = PartitionId {
+        partition: PartitionIndex(1),
+        ..cluster.partition_of(OUTPUT_TOPIC)
+    };
+    assert!(cluster.replica(3, id).log_end_offset > cut_of(cluster, id));
+    id
+}
+
 /// Assigns `replicas` to the `__consumer_offsets` partition of the script's group, with broker 3 as
 /// its leader.
 fn place_coordinator(cluster: &mut Cluster, replicas: &[i32]) -> PartitionId {
@@ -138,12 +151,7 @@ fn a_forced_promotion_on_full_disks_truncates_the_logs_once_there_is_space() {
         // them.
         let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
         scenario.run_on_standby(|cluster| {
-            let id = PartitionId {
-                partition: PartitionIndex(1),
-                ..cluster.partition_of(OUTPUT_TOPIC)
-            };
-            let cut = cut_of(cluster, id);
-            assert!(cluster.replica(3, id).log_end_offset > cut);
+            let id = partition_beyond_its_cut(cluster);
             force_promotion(cluster);
             cluster.wait_until("the promotion", is_promoted);
             full.iter()
@@ -157,6 +165,66 @@ fn a_forced_promotion_on_full_disks_truncates_the_logs_once_there_is_space() {
             assert_eq!(cluster.count("log failed"), 0);
         });
     }
+}
+
+#[test]
+fn a_replica_whose_corrupt_batch_prevents_the_truncation_for_a_promotion_is_repaired() {
+    // Broker 3 has the corrupt batch, first as a follower and then as the leader.
+    for leader in [1, 3] {
+        let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
+        scenario.run_on_standby(|cluster| {
+            let id = partition_beyond_its_cut(cluster);
+            let cut = cut_of(cluster, id).get();
+            cluster.elect(id, leader);
+            cluster.wait_in_sync(id);
+            cluster.corrupt(3, id, cut, MAGIC);
+            force_promotion(cluster);
+            wait_for_repair(cluster, 3);
+            cluster.wait_in_sync(id);
+            cluster.produce(id, "new");
+            assert_eq!(cluster.count("log failed"), 0);
+        });
+    }
+}
+
+#[test]
+fn a_quarantine_that_a_full_disk_interrupts_during_a_promotion_is_finished_once_there_is_space() {
+    let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
+    scenario.run_on_standby(|cluster| {
+        let id = partition_beyond_its_cut(cluster);
+        let cut = cut_of(cluster, id).get();
+        cluster.corrupt(3, id, cut, MAGIC);
+        force_promotion(cluster);
+        cluster.wait_until("the report", |cluster| {
+            cluster.count("log is corrupt, failing over to other replicas") > 0
+        });
+        // The quarantine can write this file and remove segments, but cannot create a new one.
+        let floor = cluster.files(3, "recovery-floor").remove(0);
+        let floor_bytes = cluster.disk(3, 0).files.content(&floor).unwrap().len();
+        cluster.fill_disk(3, 0, floor_bytes as u64);
+        cluster.run_for(5 * SECOND);
+        assert!(cluster.has_file(3, ".log.damaged"));
+        assert!(cluster.replica(3, id).log_end_offset.get() > cut);
+        cluster.repair_disk(3, 0);
+        wait_for_repair(cluster, 3);
+        assert_eq!(cluster.count("log failed"), 0);
+    });
+}
+
+#[test]
+fn the_last_in_sync_replica_goes_offline_if_corruption_prevents_the_truncation_for_a_promotion() {
+    let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
+    scenario.run_on_standby(|cluster| {
+        let id = partition_beyond_its_cut(cluster);
+        let cut = cut_of(cluster, id).get();
+        cluster.reassign(id, &[3]);
+        cluster.wait_for_isr(id, &[3]);
+        cluster.corrupt(3, id, cut, MAGIC);
+        force_promotion(cluster);
+        cluster.wait_until("the failure", |cluster| cluster.count("log failed") == 1);
+        assert!(!cluster.has_file(3, ".damaged"));
+        cluster.delete_topic(id);
+    });
 }
 
 #[test]
