@@ -113,15 +113,6 @@ impl Replica {
         }
     }
 
-    /// Returns whether this replica is the only member of the ISR and waits for a change of its
-    /// log, so that no other replica can lead in the meantime.
-    pub fn prepares_alone(&self) -> bool {
-        let Role::Preparing(preparation) = &self.role else {
-            return false;
-        };
-        preparation.assignment.isr.iter().eq([&self.local])
-    }
-
     /// Returns the latest known leader epoch, or `None` before the first metadata arrives.
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         self.leader_epoch
@@ -193,6 +184,14 @@ impl Replica {
             }));
         } else {
             self.on_assignment(now, &assignment, epochs, effects);
+        }
+    }
+
+    /// Records that [`Effect::FitLog`] has failed on a corrupt log, which can be repaired only while
+    /// another replica leads. The change is retried, but an elected leader goes offline in time.
+    pub fn on_fit_blocked(&mut self, now: MonotonicMs) {
+        if let Role::Preparing(preparation) = &mut self.role {
+            preparation.retry_at = now.plus_ms(FAILED_FIT_RETRY_MS);
         }
     }
 
@@ -507,17 +506,16 @@ impl Replica {
     pub fn on_tick(&mut self, now: MonotonicMs, effects: &mut Vec<Effect>) {
         match &mut self.role {
             Role::Unassigned | Role::Failed => {}
-            Role::Preparing(preparation) if now < preparation.retry_at => {}
             Role::Preparing(preparation) => {
                 // While the elected leader waits for its log, no follower can catch up with it.
                 // Taking it offline is the only way to let another replica lead.
                 let is_overdue = preparation.assignment.leader == Some(self.local)
                     && now.ms_since(preparation.since) > self.settings.replica_lag_time_ms_max;
-                effects.push(if is_overdue {
-                    Effect::LogUnfit
-                } else {
-                    Effect::FitLog(preparation.fit)
-                });
+                if is_overdue {
+                    effects.push(Effect::LogUnfit);
+                } else if now >= preparation.retry_at {
+                    effects.push(Effect::FitLog(preparation.fit));
+                }
             }
             Role::Leader(leader) => leader.on_tick(now, effects),
             Role::Follower(follower) => {

@@ -58,7 +58,7 @@ impl Partition {
         subscription: u64,
     ) {
         if self.log.get().and_then(Log::unfinished_restart).is_some()
-            || self.damage.is_truncation_due()
+            || self.damage.is_quarantine_due()
         {
             // Finish the interrupted truncation before subscribing. Otherwise the leader would
             // count removed or corrupt records as replicated (guarantee `acked-means-replicated`).
@@ -376,10 +376,10 @@ impl Partition {
             let known = self.replica.marks().log_end_offset;
             let is_truncated = |log: &Log| log.log_end_offset() < known;
             if !self.log.get().is_some_and(is_truncated) {
-                // The next tick reports corruption, which is quarantined once another replica leads.
-                let is_repairable =
-                    matches!(error, LogError::Corrupt { .. }) && !self.replica.prepares_alone();
-                if self.is_preparing() && !error.is_transient() && !is_repairable {
+                // A corrupt log stays online, so that it can be repaired from another replica.
+                let is_recoverable =
+                    error.is_transient() || matches!(error, LogError::Corrupt { .. });
+                if self.is_preparing() && !is_recoverable {
                     return self.fail(env, &error);
                 }
                 self.replica.back_off(now.at, BACK_OFF_MS);

@@ -35,8 +35,9 @@ pub(super) struct DamageState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Repair {
     NotNeeded,
-    /// The corrupt segments could not be truncated yet. The follower does so before it subscribes.
-    TruncationDue,
+    /// The corrupt segments could not be quarantined yet. That must happen before the replica
+    /// subscribes to a leader.
+    QuarantineDue,
     /// The corrupt segments were removed, and the replica has not rejoined the ISR yet (guarantee
     /// `leader-completeness`).
     Rereplicating,
@@ -77,8 +78,8 @@ impl DamageState {
         self.repair != Repair::NotNeeded
     }
 
-    pub(super) fn is_truncation_due(&self) -> bool {
-        self.repair == Repair::TruncationDue
+    pub(super) fn is_quarantine_due(&self) -> bool {
+        self.repair == Repair::QuarantineDue
     }
 
     /// Checks whether a read or a scrub has found corruption, and reports it to the controller.
@@ -117,9 +118,10 @@ impl DamageState {
         is_changed
     }
 
-    /// Postpones the truncation of the corrupt segments until the follower next subscribes.
+    /// Postpones the quarantine of the corrupt segments until the replica next subscribes, or
+    /// truncates its log for a promotion.
     pub(super) fn postpone_quarantine(&mut self) {
-        self.repair = Repair::TruncationDue;
+        self.repair = Repair::QuarantineDue;
     }
 
     /// Quarantines the first corrupt segment and all later ones. Returns the result of that
@@ -137,7 +139,7 @@ impl DamageState {
         let outcome = log.quarantine_damage();
         self.repair = match outcome {
             Ok(()) => Repair::Rereplicating,
-            Err(_) => Repair::TruncationDue,
+            Err(_) => Repair::QuarantineDue,
         };
         let end = log.log_end_offset();
         let (topic, partition) = local.name();

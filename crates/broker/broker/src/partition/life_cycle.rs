@@ -72,10 +72,7 @@ impl Partition {
                 self.on_log_error(env, &error);
             }
         }
-        let had_other_leader = self
-            .metadata
-            .leader
-            .is_some_and(|(leader, _)| leader != local);
+        let had_other_leader = self.metadata.has_other_leader(local);
         if had_other_leader && record.leader() == Some(local) {
             self.checks.rejected().on_takeover(now.at);
         }
@@ -280,7 +277,8 @@ impl Partition {
         match fit {
             _ if self.log.is_detached() => match self.log.get().and_then(Log::unfinished_restart) {
                 Some(offset) => self.restart_at(env, now, offset),
-                // `take_role` has already taken the replica offline if it is to lead.
+                // A quarantine of corrupt segments was interrupted. This replica is not to lead,
+                // or `take_role` would have taken it offline.
                 None => self.quarantine_now(env, now),
             },
             Fit::Truncate { to } => {
@@ -288,14 +286,18 @@ impl Partition {
                 if !self.divergence.prepare_cut(cx, to) {
                     return self.replica.on_fit_in_progress(now.at);
                 }
-                // The corruption may be what keeps the truncation from finding its position.
-                if self.damage.is_truncation_due() && self.metadata.leader.is_some() {
+                // Corruption can hide the position of the cut, so the corrupt segments go first.
+                // That needs another leader, from which their records can be fetched again.
+                let has_other_leader = self.metadata.has_other_leader(env.config.broker_id);
+                if self.damage.is_quarantine_due() && has_other_leader {
                     self.quarantine_now(env, now);
                 } else {
                     self.truncate(env, now, to);
                 }
                 if self.log.get().is_some_and(|log| log.log_end_offset() <= to) {
                     self.divergence.finish_cut();
+                } else if self.log.damage().is_some() {
+                    return self.replica.on_fit_blocked(now.at);
                 }
             }
             Fit::RestartAt { offset } => {

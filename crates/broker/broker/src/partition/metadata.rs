@@ -64,6 +64,11 @@ impl Metadata {
         self.inheritance.update(record, mirror);
     }
 
+    /// Returns whether a broker other than `local` leads the partition.
+    pub(super) fn has_other_leader(&self, local: BrokerId) -> bool {
+        self.leader.is_some_and(|(leader, _)| leader != local)
+    }
+
     /// Returns the kind of writer for this replica's appends as a follower, which determines how
     /// much disk space must stay free.
     pub(super) fn replica_writer(&self) -> Writer {

@@ -212,19 +212,30 @@ fn a_quarantine_that_a_full_disk_interrupts_during_a_promotion_is_finished_once_
 }
 
 #[test]
-fn the_last_in_sync_replica_goes_offline_if_corruption_prevents_the_truncation_for_a_promotion() {
-    let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
-    scenario.run_on_standby(|cluster| {
-        let id = partition_beyond_its_cut(cluster);
-        let cut = cut_of(cluster, id).get();
-        cluster.reassign(id, &[3]);
-        cluster.wait_for_isr(id, &[3]);
-        cluster.corrupt(3, id, cut, MAGIC);
-        force_promotion(cluster);
-        cluster.wait_until("the failure", |cluster| cluster.count("log failed") == 1);
-        assert!(!cluster.has_file(3, ".damaged"));
-        cluster.delete_topic(id);
-    });
+fn a_partition_goes_offline_if_corruption_prevents_the_truncation_for_a_promotion_on_all_replicas()
+{
+    for replicas in [&[3][..], &[1, 2, 3]] {
+        let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
+        scenario.run_on_standby(|cluster| {
+            let id = partition_beyond_its_cut(cluster);
+            let cut = cut_of(cluster, id).get();
+            cluster.reassign(id, replicas);
+            cluster.wait_for_isr(id, replicas);
+            for broker in replicas {
+                cluster.corrupt(*broker, id, cut, MAGIC);
+            }
+            force_promotion(cluster);
+            cluster.wait_until("the outage", |cluster| {
+                cluster.record(id).leader().is_none()
+            });
+            assert!(
+                replicas
+                    .iter()
+                    .any(|broker| !cluster.has_file(*broker, ".damaged"))
+            );
+            cluster.delete_topic(id);
+        });
+    }
 }
 
 #[test]
