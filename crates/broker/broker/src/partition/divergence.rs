@@ -8,7 +8,7 @@
 
 use std::{
     ops::Range,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Once, OnceLock},
 };
 
 use tracing::{error, warn};
@@ -76,6 +76,8 @@ struct TailCopy {
     kind: StrayKind,
     /// The name of the stray's directory.
     result: OnceLock<Result<String, SetAsideError>>,
+    /// Keeps the retries of a failed truncation from reporting the stray again.
+    report: Once,
 }
 
 impl Divergence {
@@ -296,7 +298,8 @@ impl Divergence {
             .and_then(|copy| Some((copy, copy.result.get()?)))
         {
             Some((copy, Ok(directory))) => {
-                report_set_aside(cx, copy, directory);
+                copy.report
+                    .call_once(|| report_set_aside(cx, copy, directory));
                 self.tail_copy = finished;
                 None
             }
@@ -315,6 +318,7 @@ impl Divergence {
                     offsets,
                     kind,
                     result: OnceLock::new(),
+                    report: Once::new(),
                 });
                 self.tail_copy = Some(Arc::clone(&copy));
                 let log_dir = Arc::clone(&cx.log.disk().log_dir);

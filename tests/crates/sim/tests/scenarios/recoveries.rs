@@ -3,6 +3,8 @@
 //! The operator's steps are in `src/recovery/`. A consumer then checks everything that the
 //! promotion or restore has reported.
 
+use std::collections::BTreeSet;
+
 use ottla_coordinator::{
     partition_for_group,
     share::{SyncItem, SyncResult, SyncShareState},
@@ -185,6 +187,28 @@ fn a_replica_whose_corrupt_batch_prevents_the_truncation_for_a_promotion_is_repa
             assert_eq!(cluster.count("log failed"), 0);
         });
     }
+}
+
+#[test]
+fn records_beyond_the_cut_are_reported_once_although_corruption_delays_their_truncation() {
+    let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
+    scenario.run_on_standby(|cluster| {
+        let id = partition_beyond_its_cut(cluster);
+        // The truncation reads the cut's segment from its first batch. The copy uses the index.
+        assert!(cluster.has_file(3, "x-1/00000000000000000009.log"));
+        cluster.corrupt(3, id, 9, MAGIC);
+        force_promotion(cluster);
+        wait_for_repair(cluster, 3);
+        assert_eq!(cluster.count("log operation failed"), 1);
+        assert!(cluster.has_file(3, "/x-1."));
+        let files = (1..=3).flat_map(|broker| cluster.files(broker, "-stray/"));
+        let strays: BTreeSet<_> = files
+            .map(|file| file.parent().unwrap().to_owned())
+            .collect();
+        let report =
+            "truncating records that may have been acknowledged: kept them, see `ottla stray list`";
+        assert_eq!(cluster.count(report), strays.len() as u64);
+    });
 }
 
 #[test]
