@@ -151,8 +151,8 @@ impl Model {
     fn crashed(&mut self, rig: &mut TestLog, may_lose_unflushed: bool) {
         let end = rig.log.log_end_offset();
         assert!(
-            end >= self.durable.max(self.log_start),
-            "crash-recovery: durable records were lost"
+            end >= self.durable.max(self.kept_start),
+            "crash-recovery: durable records were lost: the log ends at {end}"
         );
         if !may_lose_unflushed {
             assert_eq!(
@@ -177,9 +177,8 @@ impl Model {
         if let Some(first) = first {
             assert!(header(first).first_offset() <= start, "a hole at the start");
         }
-        rig.log
-            .set_log_start_offset(self.log_start.min(end))
-            .unwrap();
+        self.log_start = self.log_start.min(end);
+        rig.log.set_log_start_offset(self.log_start).unwrap();
         self.durable = rig.log.flushed_offset();
         self.check(rig);
     }
@@ -398,6 +397,27 @@ fn predict(model: &Model, new: &[bytes::BytesMut]) -> Vec<Bytes> {
             batch.freeze()
         })
         .collect()
+}
+
+#[test]
+fn a_power_loss_may_undo_a_log_start_offset_that_was_not_persisted_and_is_beyond_the_flushed_one() {
+    for seed in 0..200 {
+        let steps = vec![
+            Step::Journal {
+                batches: 2,
+                age_ms: 0,
+            },
+            Step::BeginJournalSyncs { batches: 1 },
+            Step::LogStart { forward: 3 },
+            Step::Append {
+                batches: 1,
+                records: 1,
+                producer: false,
+            },
+            Step::PowerLoss { seed, calls: None },
+        ];
+        run(steps, config(), CountsWhen::Flushed);
+    }
 }
 
 proptest! {
