@@ -105,7 +105,7 @@ def test_a_second_signal_gives_its_exit_code_while_the_metadata_store_opens_or_c
         f"--override=listeners=PLAINTEXT://127.0.0.1:{port}", f"--override=http.listener=127.0.0.1:{port + 1}",
     ]
     for attempt in range(200):
-        # A node that is interrupted at once does not create it.
+        # The directory is removed below, and a node that gets both signals early ends before it has created one.
         directory.mkdir()
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as node:
             next(line for line in node.stderr if "starting controller" in line)
