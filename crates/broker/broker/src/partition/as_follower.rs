@@ -23,6 +23,15 @@ use crate::{
     partition::env::Env,
 };
 
+/// What a truncation has found. The log's end offset tells whether it has succeeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Truncation {
+    /// It has succeeded, or has failed for another reason than corruption, such as a full disk.
+    Attempted,
+    /// It had to read a corrupt batch, so waiting does not help.
+    MetCorruption,
+}
+
 impl Partition {
     pub(crate) fn on_stream_up(&mut self, env: &Env, now: Now, leader: BrokerId) {
         self.replica.on_stream_up(leader, &mut self.effects);
@@ -277,30 +286,38 @@ impl Partition {
         is_stalled
     }
 
-    pub(super) fn truncate(&mut self, env: &Env, now: Now, to: Offset) {
-        let Some(log) = self.log.get() else { return };
+    pub(super) fn truncate(&mut self, env: &Env, now: Now, to: Offset) -> Truncation {
+        let Some(log) = self.log.get() else {
+            return Truncation::Attempted;
+        };
         // Emptying the log with `restart_at` drops the state of producers whose batches are below
         // the log start offset. An electable replica must keep that state, because a leader with a
         // lower log start offset does not send it (guarantee `idempotent-writes`).
         let keeps_producers = self.metadata.is_electable && to < log.log_end_offset();
         if to < log.log_start_offset() || (to == log.log_start_offset() && !keeps_producers) {
             self.restart_at(env, now, to);
-            return;
+            return Truncation::Attempted;
         }
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
         record_truncation(cx, to);
         let Some(log) = self.log.get_mut() else {
-            return;
+            return Truncation::Attempted;
         };
         // Compaction may have removed older values in favor of the records being truncated. Compare
         // with the highest compacted offset, which can exceed the high watermark after a restart.
         // An electable replica is exempt, because it truncates only uncommitted records.
         let touched = log.cleaner_marks().touched.min(log.log_end_offset());
         if to < touched && !self.metadata.is_electable {
-            return self.rereplicate(env, now, "records that replaced older values are truncated");
+            self.rereplicate(env, now, "records that replaced older values are truncated");
+            return Truncation::Attempted;
         }
         let outcome = log.truncate_to(to);
+        let truncation = match outcome {
+            Err(LogError::Corrupt { .. }) => Truncation::MetCorruption,
+            Ok(()) | Err(_) => Truncation::Attempted,
+        };
         self.after_truncation(env, now, outcome);
+        truncation
     }
 
     pub(super) fn restart_at(&mut self, env: &Env, now: Now, offset: Offset) {

@@ -13,8 +13,8 @@ use ottla_storage::{AppendError, DiskError, Log, LogError};
 use ottla_types::{BrokerId, LeaderEpoch, Offset, with_causes};
 
 use super::{
-    Now, Partition, context::Context, damage, divergence, inherit::UnfitLog, metadata, publish,
-    remote::RemoteChange,
+    Now, Partition, as_follower::Truncation, context::Context, damage, divergence,
+    inherit::UnfitLog, metadata, publish, remote::RemoteChange,
 };
 use crate::{
     api::{DeleteRecordsError, NotServed, ProduceError},
@@ -289,14 +289,15 @@ impl Partition {
                 // Corruption can hide the position of the cut, so the corrupt segments go first.
                 // That needs another leader, from which their records can be fetched again.
                 let has_other_leader = self.metadata.has_other_leader(env.config.broker_id);
-                if self.damage.is_quarantine_due() && has_other_leader {
+                let truncation = if self.damage.is_quarantine_due() && has_other_leader {
                     self.quarantine_now(env, now);
+                    Truncation::Attempted
                 } else {
-                    self.truncate(env, now, to);
-                }
+                    self.truncate(env, now, to)
+                };
                 if self.log.get().is_some_and(|log| log.log_end_offset() <= to) {
                     self.divergence.finish_cut();
-                } else if self.log.damage().is_some() {
+                } else if truncation == Truncation::MetCorruption {
                     return self.replica.on_fit_blocked(now.at);
                 }
             }

@@ -10,7 +10,7 @@ use crate::{full_disks::bytes_to_begin_a_truncation, truncation::diverge};
 /// Byte positions of fields in a batch. The CRC covers only the last of these constants.
 const BASE_OFFSET: usize = 7;
 pub(crate) const MAGIC: usize = 16;
-const RECORD: usize = 66;
+pub(crate) const RECORD: usize = 66;
 
 /// Writes five segments, and waits until they are synced.
 pub(crate) fn write_segments(cluster: &mut Cluster, id: PartitionId) {

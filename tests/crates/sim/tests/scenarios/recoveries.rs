@@ -19,7 +19,7 @@ use ottla_storage::Files as _;
 use ottla_types::{BrokerId, Offset, PartitionId, PartitionIndex};
 
 use crate::{
-    corruption::{MAGIC, wait_for_repair},
+    corruption::{MAGIC, RECORD, wait_for_repair},
     groups::{GROUP, commit, committed},
 };
 
@@ -260,6 +260,30 @@ fn a_partition_goes_offline_if_corruption_prevents_the_truncation_for_a_promotio
             cluster.delete_topic(id);
         });
     }
+}
+
+#[test]
+fn a_sole_replica_with_corruption_before_the_cut_waits_for_space_to_truncate_for_a_promotion() {
+    let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
+    scenario.run_on_standby(|cluster| {
+        let id = partition_beyond_its_cut(cluster);
+        cluster.reassign(id, &[3]);
+        cluster.wait_for_isr(id, &[3]);
+        cluster.corrupt(3, id, 0, RECORD);
+        cluster.broker(3).scrub();
+        cluster.wait_until("the report", |cluster| {
+            cluster.count("log is corrupt and no other in-sync replica has the records") > 0
+        });
+        force_promotion(cluster);
+        cluster.wait_until("the promotion", is_promoted);
+        cluster.fill_disk(3, 0, 0);
+        cluster.run_for(40 * SECOND);
+        assert!(cluster.count("log operation failed") > 0);
+        cluster.repair_disk(3, 0);
+        cluster.run_for(5 * SECOND);
+        cluster.produce(id, "new");
+        cluster.delete_topic(id);
+    });
 }
 
 #[test]
