@@ -102,7 +102,10 @@ pub(crate) struct Peer {
     pub last_delivery_ms: Option<RunMs>,
     /// Whether the client's last write ended without an acknowledgement.
     pub has_failed_write: bool,
-    pub presence: Presence,
+    /// The number of open connections.
+    pub connections: usize,
+    /// How the client's latest connection ended.
+    pub last_disconnect: Disconnect,
     /// The client's member id in each classic or KIP-848 group.
     pub member_ids: BTreeMap<String, String>,
     /// The groups in which the client has been a member, as opposed to only committing offsets.
@@ -118,15 +121,13 @@ pub(crate) struct Peer {
     pub resends: Resends,
 }
 
-/// Whether a client is connected.
+/// How a connection ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Presence {
-    /// The client has this many open connections.
-    Connected(usize),
-    /// The client closed its last connection itself.
+pub(crate) enum Disconnect {
+    /// The client closed the connection itself.
     #[default]
     Closed,
-    /// A node closed the client's last connection, or the client closed it with a write in flight.
+    /// A node closed the connection, or the client closed it with a write in flight.
     Dropped,
 }
 
@@ -285,6 +286,11 @@ impl Peer {
         } else {
             format!("{:.SHOWN_CHARACTERS_MAX$}", self.id).replace(char::is_control, "?")
         }
+    }
+
+    /// Returns whether the client has no open connection, and its last one ended in this way.
+    pub(crate) fn has_left(&self, how: Disconnect) -> bool {
+        self.connections == 0 && self.last_disconnect == how
     }
 
     pub(crate) fn on_write(&mut self, now: RunMs) {

@@ -10,7 +10,7 @@ use ottla_client::TopicPartition;
 
 use crate::{
     clock::{RunMs, seconds},
-    history::{History, Peer, Presence},
+    history::{Disconnect, History, Peer},
 };
 
 /// A client that was active for less than this time may have had a one-time task, and need not
@@ -95,14 +95,14 @@ pub(crate) fn silent_clients(
             .then(|| format!("{} has not polled since {}", peer.name(), seconds(read_ms)))
     };
     let present = history.clients.iter().filter(|peer| {
-        let is_dropped = peer.presence == Presence::Dropped;
+        let is_dropped = peer.has_left(Disconnect::Dropped);
         // While the nodes are down, the proxy cannot see a client close. A client counts as closed
         // if a later client has taken over its role.
         match peer.pid.map_or(Process::Running, process) {
             Process::Running if is_dropped => {
                 !history.clients_of(peer.pid).any(|new| replaces(new, peer))
             }
-            Process::Running => peer.presence != Presence::Closed,
+            Process::Running => !peer.has_left(Disconnect::Closed),
             Process::ExitedAlone => {
                 (is_dropped || peer.has_failed_write)
                     && !history.clients.iter().any(|new| replaces(new, peer))
@@ -243,7 +243,7 @@ pub(crate) fn commit_interval_ms(history: &History) -> Option<u64> {
 /// process lives on. The connections of a process that has crashed are closed too.
 pub(crate) fn has_closed(history: &History, group: &str, is_alive: IsAlive<'_>) -> bool {
     let is_closed =
-        |peer: &Peer| peer.presence == Presence::Closed && peer.pid.is_some_and(is_alive);
+        |peer: &Peer| peer.has_left(Disconnect::Closed) && peer.pid.is_some_and(is_alive);
     let mut members = members(history, group).peekable();
     members.peek().is_some() && members.all(is_closed)
 }
@@ -259,12 +259,17 @@ fn members<'a>(history: &'a History, group: &'a str) -> impl Iterator<Item = &'a
 mod tests {
     use super::*;
 
+    fn disconnect(peer: &mut Peer, how: Disconnect) {
+        peer.connections = 0;
+        peer.last_disconnect = how;
+    }
+
     fn is_silent(change: impl FnOnce(&mut Peer)) -> bool {
         let mut peer = Peer {
             pid: Some(1),
             wrote: Some(0..5_000),
             writing_seconds: 5,
-            presence: Presence::Connected(1),
+            connections: 1,
             ..Peer::default()
         };
         change(&mut peer);
@@ -283,8 +288,8 @@ mod tests {
     #[test]
     fn a_client_is_reported_as_silent_unless_it_resumes_or_closes_after_the_faults() {
         assert!(is_silent(|_| {}));
-        assert!(is_silent(|peer| peer.presence = Presence::Dropped));
-        assert!(!is_silent(|peer| peer.presence = Presence::Closed));
+        assert!(is_silent(|peer| disconnect(peer, Disconnect::Dropped)));
+        assert!(!is_silent(|peer| disconnect(peer, Disconnect::Closed)));
         assert!(!is_silent(|peer| peer.pid = Some(2)));
         assert!(!is_silent(|peer| peer.wrote = Some(0..7_000)));
         assert!(is_silent(|peer| {
@@ -297,11 +302,11 @@ mod tests {
     fn a_client_whose_child_process_exits_during_an_outage_is_reported_as_silent() {
         assert!(is_silent(|peer| {
             peer.pid = Some(3);
-            peer.presence = Presence::Dropped;
+            disconnect(peer, Disconnect::Dropped);
         }));
         assert!(!is_silent(|peer| {
             peer.pid = Some(3);
-            peer.presence = Presence::Closed;
+            disconnect(peer, Disconnect::Closed);
         }));
     }
 

@@ -33,7 +33,7 @@ use super::{
     recorder::{Pending, Recorder, Session},
     trap::{Tampering, Trap},
 };
-use crate::{clock::Clock, history::Presence, link::Route, socket_owner::socket_owner};
+use crate::{clock::Clock, history::Disconnect, link::Route, socket_owner::socket_owner};
 
 /// The largest frame that the proxy forwards. Above the default of `socket.request.max.bytes`, and
 /// above what clients accept by default.
@@ -183,7 +183,7 @@ impl Connection<'_> {
                 .pending
                 .extend(recorder.request(&mut state.session, frame, now));
         }
-        self.close(Presence::Closed);
+        self.close(Disconnect::Closed);
     }
 
     fn trap(&self) -> Option<Arc<Trap>> {
@@ -253,7 +253,7 @@ impl Connection<'_> {
         pending.drain(..=index).next_back()
     }
 
-    fn close(&self, afterwards: Presence) {
+    fn close(&self, how: Disconnect) {
         let state = &mut *self.state.lock();
         if !std::mem::replace(&mut state.is_closed, true) {
             let mut recorder = self.shared.recorder.lock();
@@ -264,14 +264,8 @@ impl Connection<'_> {
                 .pending
                 .iter()
                 .any(|request| request.api == Some(Api::Produce));
-            recorder.disconnected(
-                &state.session,
-                if has_write {
-                    Presence::Dropped
-                } else {
-                    afterwards
-                },
-            );
+            let how = if has_write { Disconnect::Dropped } else { how };
+            recorder.disconnected(&state.session, how);
             for request in &state.pending {
                 recorder.unanswered(&state.session, request, now);
             }
@@ -281,7 +275,7 @@ impl Connection<'_> {
 
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
-        self.close(Presence::Dropped);
+        self.close(Disconnect::Dropped);
     }
 }
 

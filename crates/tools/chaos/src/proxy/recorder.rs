@@ -12,7 +12,7 @@ use ottla_wire::{Api, messages::MetadataResponse};
 
 use crate::{
     clock::{Clock, RunMs},
-    history::{BatchId, ClientIndex, History, Peer, Presence, Traffic},
+    history::{BatchId, ClientIndex, Disconnect, History, Peer, Traffic},
 };
 
 /// The memory limit of the history. Enough for about 15 million records without idempotence, or 2
@@ -54,6 +54,8 @@ pub(super) struct Session {
     pub pid: Option<u32>,
     /// The client that sent the connection's first request.
     pub client: Option<ClientIndex>,
+    /// Whether the client has received a response on this connection.
+    pub has_response: bool,
     /// The latest fetch offset of each partition on this connection. It must be remembered, because
     /// an incremental fetch names only the partitions whose offset has changed (KIP-227).
     pub fetch_offsets: BTreeMap<TopicPartition, i64>,
@@ -112,6 +114,7 @@ impl Recorder {
             node,
             pid,
             client: None,
+            has_response: false,
             fetch_offsets: BTreeMap::new(),
         }
     }
@@ -170,25 +173,21 @@ impl Recorder {
     pub(super) fn connected(&mut self, session: &mut Session, client: ClientIndex) {
         if session.client.is_none() {
             session.client = Some(client);
-            let presence = &mut self.history.clients[client].presence;
-            *presence = match *presence {
-                Presence::Connected(count) => Presence::Connected(count + 1),
-                Presence::Closed | Presence::Dropped => Presence::Connected(1),
-            };
+            self.history.clients[client].connections += 1;
         }
     }
 
-    /// Counts a connection as closed. If it was the client's last connection, the client's presence
-    /// becomes `afterwards`.
-    pub(super) fn disconnected(&mut self, session: &Session, afterwards: Presence) {
-        if let Some(peer) = session
-            .client
-            .and_then(|client| self.history.clients.get_mut(client))
-        {
-            peer.presence = match peer.presence {
-                Presence::Connected(count @ 2..) => Presence::Connected(count - 1),
-                _ => afterwards,
-            };
+    /// Counts a connection as closed.
+    pub(super) fn disconnected(&mut self, session: &Session, how: Disconnect) {
+        let Some(client) = session.client else { return };
+        let Some(peer) = self.history.clients.get_mut(client) else {
+            return;
+        };
+        peer.connections = peer.connections.saturating_sub(1);
+        // A client that closes a connection before its first response may only be trying another
+        // address. librdkafka 2.16 does that when it has lost all brokers and bootstraps again.
+        if how == Disconnect::Dropped || session.has_response {
+            peer.last_disconnect = how;
         }
     }
 

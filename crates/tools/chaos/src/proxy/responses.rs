@@ -55,6 +55,7 @@ impl Recorder {
         body: Bytes,
         now: RunMs,
     ) {
+        session.has_response = true;
         if self.is_full() {
             return;
         }

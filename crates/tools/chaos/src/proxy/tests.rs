@@ -7,7 +7,7 @@ use ottla_records::BatchBuilder;
 use ottla_wire::{
     Api, Request, StrBytes, decode_response, encode_request, encode_response,
     messages::{
-        ProduceRequest, ProduceResponse,
+        ApiVersionsRequest, ProduceRequest, ProduceResponse,
         produce_request::{PartitionProduceData, TopicProduceData},
         produce_response::{NodeEndpoint, PartitionProduceResponse, TopicProduceResponse},
     },
@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::history::Outcome;
+use crate::history::{Disconnect, Outcome};
 
 const VERSION: i16 = 10;
 
@@ -154,6 +154,32 @@ async fn only_a_response_to_a_connected_client_is_an_acknowledgement() {
     );
     assert_eq!(history.clients[0].pid, Some(std::process::id()));
     assert!(history.gaps.is_empty(), "{:?}", history.gaps);
+}
+
+#[tokio::test]
+async fn a_client_that_abandons_its_reconnection_in_an_outage_has_not_closed_cleanly() {
+    let (proxy, node) = start().await;
+    let listener = node.listen(8).unwrap();
+    let _idle = listener.accept().await.unwrap();
+    let connect = || async {
+        let attempt = || async { TcpStream::connect(proxy.bootstrap()).await.ok() };
+        let client = eventually(attempt).await;
+        (client, listener.accept().await.unwrap().0)
+    };
+    let (mut client, mut node) = connect().await;
+    pass(&mut client, &mut node, &produce(1, 1)).await;
+    node.write_all(&acknowledgement(1, 1)).await.unwrap();
+    read(&mut client).await;
+    drop(node);
+    assert!(client.read_u8().await.is_err());
+
+    let (mut client, mut node) = connect().await;
+    let handshake = encode_request(0, "app", &ApiVersionsRequest::default()).unwrap();
+    pass(&mut client, &mut node, &handshake.into_chunks().concat()).await;
+    drop(client);
+    assert!(node.read_u8().await.is_err());
+
+    assert!(proxy.inspect(|history| history.clients[0].has_left(Disconnect::Dropped)));
 }
 
 #[tokio::test]
