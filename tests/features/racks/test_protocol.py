@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from features.racks.layout import RACKS, metric
+from features.racks.layout import RACKS, metric, reassign
 from harness import requests, topics
 from harness.batches import valid_batch
 from harness.clients.web_console import Site
@@ -60,6 +60,26 @@ def test_the_leader_redirects_to_a_replica_in_the_rack(start_cluster: Callable[.
         for epoch in (1, 2):
             again = client.succeed("Fetch", 12, **session, SessionEpoch=epoch)
             assert requests.only_partition(again)["PreferredReadReplica"] == 2
+
+
+def test_a_former_follower_redirects_a_consumer_that_knows_the_leader_to_that_leader(
+    start_cluster: Callable[..., OttlaProcesses]
+) -> None:
+    cluster = start(start_cluster, SELECTOR)
+
+    def ask(node: int, leader_epoch: int, rack: str = "b") -> tuple[int, int]:
+        request = requests.fetch("t", RackId=rack)
+        request["Topics"][0]["Partitions"][0]["CurrentLeaderEpoch"] = leader_epoch
+        with Client(cluster.address(node)) as client:
+            row = requests.only_partition(client.call("Fetch", 12, **request))
+        return row["ErrorCode"], row["PreferredReadReplica"]
+
+    reassign(cluster, {0: [1]})
+    until("the removal", 30, lambda: not (cluster.data_dir(2) / "t-0").exists())
+    until("the redirect", 30, lambda: ask(2, leader_epoch=1) == (Code.NOT_LEADER_OR_FOLLOWER, 1))
+    # A consumer that may have stale metadata must handle the error, which makes it refresh them.
+    assert ask(2, leader_epoch=0) == ask(2, leader_epoch=-1) == (Code.NOT_LEADER_OR_FOLLOWER, -1)
+    assert ask(2, leader_epoch=1, rack="") == (Code.NOT_LEADER_OR_FOLLOWER, -1)
 
 
 def test_the_console_shows_what_a_follower_serves(start_cluster: Callable[..., OttlaProcesses]) -> None:

@@ -11,7 +11,7 @@ use ottla_broker::{
     Isolation, Reader,
 };
 use ottla_metadata::Image;
-use ottla_types::{LeaderEpoch, Offset, PartitionId};
+use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use ottla_wire::{
     Api, DecodeError, EpochEnd, ErrorCode, FetchPartitionResponse, FetchResponse,
     FetchTopicResponse, Records, TopicKey, decode_request,
@@ -262,6 +262,7 @@ async fn read(
     add_hint_for_consumer(cx, &image, &mut found);
     let all_valid = !found.is_empty() && found.iter().all(Result::is_ok);
     let committed_only = limits.isolation == Isolation::ReadCommitted;
+    let has_rack = matches!(reader, Reader::Consumer { rack: Some(_) });
     let mut outcomes = if found.iter().all(Result::is_err) {
         Vec::new()
     } else {
@@ -287,12 +288,33 @@ async fn read(
         .zip(partitions)
         .map(|(found, (key, _))| match found {
             Err(code) => error_row(key.partition, code),
-            Ok(_) => match outcomes.next() {
-                Some(outcome) => row(&image, cx.version(), key.partition, outcome, committed_only),
-                None => error_row(key.partition, ErrorCode::UnknownServerError),
-            },
+            Ok(asked) => {
+                let Some(outcome) = outcomes.next() else {
+                    return error_row(key.partition, ErrorCode::UnknownServerError);
+                };
+                let mut row = row(&image, cx.version(), key.partition, outcome, committed_only);
+                if has_rack && row.error_code == ErrorCode::NotLeaderOrFollower {
+                    let leader = leader_to_return_to(&image, cx.broker().broker_id(), &asked);
+                    row.preferred_read_replica = leader.map_or(-1, BrokerId::get);
+                }
+                row
+            }
         });
     rows.collect()
+}
+
+/// Returns the leader that broker `local` names as the preferred read replica when it refuses a
+/// consumer with a rack. librdkafka 2.16 can lose track of having been redirected, and then repeats
+/// a refused fetch for ever, unless the response names a replica (ADR 46).
+///
+/// librdkafka ignores the error of such a response, and does not refresh its metadata. So this
+/// returns `None` unless the consumer knows the leader's epoch. It also does while `local` is in the
+/// ISR, since that refusal is temporary or rests on stale metadata.
+fn leader_to_return_to(image: &Image, local: BrokerId, asked: &FetchPartition) -> Option<BrokerId> {
+    let record = image.partition(asked.id)?;
+    let knows_leader = asked.current_leader_epoch == Some(record.leader_epoch());
+    let is_out_of_sync = !record.isr().contains(&local);
+    record.leader().filter(|_| knows_leader && is_out_of_sync)
 }
 
 /// Long-polls until the deadline. Returns early if other requests wait for this request's memory,
