@@ -62,7 +62,7 @@ def test_the_leader_redirects_to_a_replica_in_the_rack(start_cluster: Callable[.
             assert requests.only_partition(again)["PreferredReadReplica"] == 2
 
 
-def test_a_former_follower_redirects_a_consumer_that_knows_the_leader_to_that_leader(
+def test_a_former_follower_redirects_a_consumer_to_the_leader_unless_its_leader_epoch_is_stale(
     start_cluster: Callable[..., OttlaProcesses]
 ) -> None:
     cluster = start(start_cluster, SELECTOR)
@@ -77,8 +77,9 @@ def test_a_former_follower_redirects_a_consumer_that_knows_the_leader_to_that_le
     reassign(cluster, {0: [1]})
     until("the removal", 30, lambda: not (cluster.data_dir(2) / "t-0").exists())
     until("the redirect", 30, lambda: ask(2, leader_epoch=1) == (Code.NOT_LEADER_OR_FOLLOWER, 1))
-    # A consumer that may have stale metadata must handle the error, which makes it refresh them.
-    assert ask(2, leader_epoch=0) == ask(2, leader_epoch=-1) == (Code.NOT_LEADER_OR_FOLLOWER, -1)
+    assert ask(2, leader_epoch=-1) == (Code.NOT_LEADER_OR_FOLLOWER, 1)
+    # A consumer with stale metadata must handle the error, which makes it refresh them.
+    assert ask(2, leader_epoch=0) == (Code.NOT_LEADER_OR_FOLLOWER, -1)
     assert ask(2, leader_epoch=1, rack="") == (Code.NOT_LEADER_OR_FOLLOWER, -1)
 
 

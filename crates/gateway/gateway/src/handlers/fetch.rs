@@ -304,17 +304,18 @@ async fn read(
 }
 
 /// Returns the leader that broker `local` names as the preferred read replica when it refuses a
-/// consumer with a rack. librdkafka 2.16 can lose track of having been redirected, and then repeats
-/// a refused fetch for ever, unless the response names a replica (ADR 46).
+/// consumer with a rack. Without that, librdkafka may keep repeating the refused fetch (ADR 46).
 ///
 /// librdkafka ignores the error of such a response, and does not refresh its metadata. So this
-/// returns `None` unless the consumer knows the leader's epoch. It also does while `local` is in the
-/// ISR, since that refusal is temporary or rests on stale metadata.
+/// returns `None` if the consumer has sent another leader epoch. It also returns `None` while
+/// `local` is in the ISR, where a refusal is temporary or rests on stale metadata.
 fn leader_to_return_to(image: &Image, local: BrokerId, asked: &FetchPartition) -> Option<BrokerId> {
     let record = image.partition(asked.id)?;
-    let knows_leader = asked.current_leader_epoch == Some(record.leader_epoch());
+    let is_current = asked
+        .current_leader_epoch
+        .is_none_or(|epoch| epoch == record.leader_epoch());
     let is_out_of_sync = !record.isr().contains(&local);
-    record.leader().filter(|_| knows_leader && is_out_of_sync)
+    record.leader().filter(|_| is_current && is_out_of_sync)
 }
 
 /// Long-polls until the deadline. Returns early if other requests wait for this request's memory,
