@@ -11,7 +11,12 @@ use super::Checker;
 impl Checker<'_> {
     /// Checks that no whole log is a stray, unless a fault explains it.
     pub(crate) fn check_whole_strays(&mut self) {
-        if self.checks.losses.may_have_strays {
+        // A log directory in which a file cannot be shortened goes offline, as after a failed sync.
+        // Its replicas are rebuilt on another disk, and the old logs become strays when it returns.
+        let has_given_up_full_disk = self.params.disks > 1
+            && self.checks.losses.has_filled_copy_on_write_disk
+            && self.trace.count("log directory failed") > 0;
+        if self.checks.losses.may_have_strays || has_given_up_full_disk {
             return;
         }
         for node in self.nodes {
