@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ottla_broker::driven::DrivenBroker;
 use ottla_storage::{
     Files as _,
     testing::{Faults, MemFiles},
@@ -29,6 +30,8 @@ pub struct Disk {
     /// Number of writes and syncs attempted on the failed disk before the broker detected the
     /// failure.
     pub(crate) calls_before_detection: Cell<Option<u64>>,
+    /// Whether the log directory has gone offline while the disk could refuse to shorten a file.
+    pub(crate) has_refused_truncation: Cell<bool>,
 }
 
 impl Disk {
@@ -41,6 +44,7 @@ impl Disk {
             fills_at_roll: false,
             failed_at: None,
             calls_before_detection: Cell::new(None),
+            has_refused_truncation: Cell::new(false),
         };
         // On every fourth disk, all reads miss the page cache.
         let uncached = seed.is_multiple_of(4).then(|| disk.path.clone());
@@ -74,6 +78,14 @@ impl Disk {
             fills_at_roll: false,
             ..self.clone()
         }
+    }
+
+    /// Returns whether `broker` has taken this disk's log directory offline.
+    pub(crate) fn is_offline(&self, broker: &DrivenBroker) -> bool {
+        let log_dirs = broker.handle().log_dirs();
+        log_dirs
+            .iter()
+            .any(|dir| dir.path == self.path && dir.failed)
     }
 
     /// Lists all files, recursively.

@@ -110,7 +110,6 @@ impl World {
             FaultKind::DiskFull => {
                 let left = rng.chance(400).then(|| rng.below(2) * rng.below(30_000));
                 let copy_on_write = rng.chance(300);
-                self.checks.losses.has_filled_copy_on_write_disk |= copy_on_write;
                 for node in self.filled_nodes(fault, node) {
                     let disk = self.disk_of(fault, node);
                     disk.fills_at_roll = left.is_none();

@@ -16,10 +16,7 @@ impl Checker<'_> {
             if calls == 0 {
                 return false;
             }
-            let log_dirs = broker.handle().log_dirs();
-            let is_known = log_dirs
-                .iter()
-                .any(|dir| dir.path == disk.path && dir.failed);
+            let is_known = disk.is_offline(broker);
             let allowed = disk.calls_before_detection.get();
             if is_known && allowed.is_none() {
                 disk.calls_before_detection.set(Some(calls));

@@ -14,6 +14,7 @@ impl Checker<'_> {
     /// Checks the replicas of one node after its broker has run.
     pub(crate) fn check_node(&mut self, node: usize) {
         self.check_failed_disk(node);
+        self.note_refused_truncations(node);
         if self.params.mix.has_recovery() {
             return self.note_offsets(node);
         }

@@ -7,24 +7,35 @@ use ottla_invariants::{BatchFacts, batch_facts};
 use ottla_types::{PartitionId, StrayKind};
 
 use super::Checker;
+use crate::disks::Disk;
 
 impl Checker<'_> {
+    /// Marks the disks of a node that have gone offline because a file could not be shortened.
+    /// Their replicas are rebuilt on another disk, and the old logs become strays when they return.
+    pub(super) fn note_refused_truncations(&self, node: usize) {
+        let at = &self.nodes[node];
+        let Some(broker) = &at.broker else { return };
+        for disk in &at.disks {
+            let may_refuse = disk.faults.copy_on_write || disk.faults.fail_truncations;
+            if at.disks.len() > 1 && may_refuse && disk.is_offline(broker) {
+                disk.has_refused_truncation.set(true);
+            }
+        }
+    }
+
     /// Checks that no whole log is a stray, unless a fault explains it.
     pub(crate) fn check_whole_strays(&mut self) {
-        // A log directory in which a file cannot be shortened goes offline, as after a failed sync.
-        // Its replicas are rebuilt on another disk, and the old logs become strays when it returns.
-        let has_given_up_full_disk = self.params.disks > 1
-            && self.checks.losses.has_filled_copy_on_write_disk
-            && self.trace.count("log directory failed") > 0;
-        if self.checks.losses.may_have_strays || has_given_up_full_disk {
+        if self.checks.losses.may_have_strays {
             return;
         }
         for node in self.nodes {
-            let paths = node.paths();
-            if let Some(path) = paths
+            let stray = node
+                .disks
                 .iter()
-                .find(|path| stray_kind(path) == Some(StrayKind::WholeLog))
-            {
+                .filter(|disk| !disk.has_refused_truncation.get())
+                .flat_map(Disk::paths)
+                .find(|path| stray_kind(path) == Some(StrayKind::WholeLog));
+            if let Some(path) = stray {
                 let message = format!("broker {} kept {}", node.id, path.display());
                 self.violated("no-unrequested-deletion", message);
             }

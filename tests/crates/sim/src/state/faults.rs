@@ -86,8 +86,6 @@ pub(crate) struct Losses {
     /// Whether something has happened that may leave a whole log as a stray (guarantee
     /// `no-unrequested-deletion`).
     pub(crate) may_have_strays: bool,
-    /// Whether a copy-on-write disk was filled, on which shortening a file can fail.
-    pub(crate) has_filled_copy_on_write_disk: bool,
     /// The partitions with a rewound log, until their ISR is full again. Each has the committed
     /// batches that a leader lacked and another replica held.
     pub(crate) rewound: BTreeMap<PartitionId, Vec<BatchFacts>>,

@@ -5,7 +5,10 @@ use ottla_sim::{Cluster, Feature, MS, SECOND, Scenario, batch};
 use ottla_storage::testing::Faults;
 use ottla_types::PartitionId;
 
-use crate::truncation::diverge;
+use crate::{
+    several_disks::{create_on, stray_topics, two_disks, wait_for_rebuild},
+    truncation::diverge,
+};
 
 #[test]
 fn a_follower_with_a_full_disk_stays_out_of_the_isr_until_it_has_space() {
@@ -73,6 +76,30 @@ fn a_truncation_that_a_full_copy_on_write_disk_refuses_leaves_no_old_records_beh
         cluster.repair_disk(1, 0);
         cluster.start(1);
         cluster.produce(id, "new");
+    });
+}
+
+#[test]
+fn a_log_that_its_disk_cannot_truncate_is_rebuilt_on_another_disk_and_kept_as_a_stray() {
+    two_disks().run(|cluster| {
+        let id = create_on(cluster, 1, "orders", &[1, 2, 3]);
+        diverge(cluster, id);
+        cluster.set_disk_faults(
+            1,
+            1,
+            Faults {
+                fail_truncations: true,
+                ..Faults::default()
+            },
+        );
+        cluster.repair_network();
+        wait_for_rebuild(cluster, id);
+        cluster.kill(1);
+        cluster.repair_disk(1, 1);
+        cluster.start(1);
+        cluster.wait_in_sync(id);
+        assert_eq!(stray_topics(cluster), ["orders"]);
+        assert_eq!(cluster.consume(id), ["first"]);
     });
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn is_on(cluster: &Cluster, disk: usize, id: PartitionId) -> bool {
 }
 
 #[track_caller]
-fn wait_for_rebuild(cluster: &mut Cluster, id: PartitionId) {
+pub(crate) fn wait_for_rebuild(cluster: &mut Cluster, id: PartitionId) {
     cluster.wait_until("the rebuild", |cluster| is_on(cluster, 0, id));
     cluster.wait_in_sync(id);
 }
