@@ -128,6 +128,9 @@ def test_without_a_controller_quorum_consumers_fall_back_to_the_leader(
     wait_for_redirect(cluster)
     cluster.kill(101)
     until("a refusal", 30, lambda: fetch(cluster, 2, offset=2)["ErrorCode"] == Code.NOT_LEADER_OR_FOLLOWER)
+    # Broker 2 still counts itself in the ISR, and its metadata may name a former leader.
+    refusal = fetch(cluster, 2, offset=2, RackId="b")
+    assert (refusal["ErrorCode"], refusal["PreferredReadReplica"]) == (Code.NOT_LEADER_OR_FOLLOWER, -1)
     row = fetch(cluster, 1, RackId="b")
     assert row["PreferredReadReplica"] == -1 and row["Records"]
     cluster.restart(101)
