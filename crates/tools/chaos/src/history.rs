@@ -104,7 +104,8 @@ pub(crate) struct Peer {
     pub has_failed_write: bool,
     /// The number of open connections.
     pub connections: usize,
-    /// How the client's latest connection ended.
+    /// How the client's latest connection ended. A connection that the client closed before its
+    /// first response does not count.
     pub last_disconnect: Disconnect,
     /// The client's member id in each classic or KIP-848 group.
     pub member_ids: BTreeMap<String, String>,

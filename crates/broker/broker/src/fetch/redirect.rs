@@ -1,7 +1,7 @@
 //! Moves consumers between a leader and its followers (KIP-392, ADR 46).
 //!
 //! The leader redirects a consumer to a follower in the consumer's rack. The follower sends it back
-//! with NOT_LEADER_OR_FOLLOWER. For librdkafka, the gateway may add the leader to that response.
+//! with NOT_LEADER_OR_FOLLOWER. The gateway may add the leader to that response.
 //!
 //! # Invariant
 //! Only the leader tells a consumer that its position is out of range or has diverged (guarantee
