@@ -55,12 +55,23 @@ def leave_open(*, is_forgotten: bool) -> None:
         time.sleep(0.05)
 
 
-def give_up() -> None:
-    """Stops sending at the first error, but keeps running, like a process whose worker thread has died."""
+def _send_until_an_error() -> Producer:
     producer, errors = Producer(_CONFIG | {"enable.idempotence": True, "message.timeout.ms": 3000}), []
     while not any(errors):
         producer.produce("orders", b"order", partition=0, on_delivery=lambda error, _: errors.append(error))
         producer.flush()
+    return producer
+
+
+def give_up() -> None:
+    """Stops sending at the first error, but keeps running, like a process whose worker thread has died."""
+    _open = _send_until_an_error()
+    signal.pause()
+
+
+def give_up_and_close() -> None:
+    """Stops sending at the first error, and closes the producer once it has reconnected."""
+    _send_until_an_error().list_topics()
     signal.pause()
 
 
@@ -69,5 +80,7 @@ if __name__ == "__main__":
         skip()
     elif sys.argv[1] == "give-up":
         give_up()
+    elif sys.argv[1] == "give-up-and-close":
+        give_up_and_close()
     else:
         leave_open(is_forgotten=sys.argv[1] == "hang")

@@ -154,6 +154,13 @@ def test_a_stuck_producer_fails_the_chaos_run_even_if_a_later_restart_revives_it
 
 
 @pytest.mark.timed
+def test_a_producer_that_is_closed_after_it_has_given_up_fails_the_chaos_run(run: Run) -> None:
+    command = (sys.executable, Path(__file__).with_name("mistakes.py"), "give-up-and-close")
+    outcome = run(_FAILED, "kill all for 6s", ["--topic=orders", "--drain-timeout=8s"], *command)
+    assert "app has written nothing since" in _failures(outcome)["stuck"]["description"]
+
+
+@pytest.mark.timed
 def test_an_application_that_ignores_sigterm_fails_the_chaos_run(run: Run) -> None:
     outcome = run(_FAILED, _MILD, ["--feed=orders"], "sh", "-c", 'trap "" TERM; exec "$@"', "sh", *_RELAY)
     assert list(_failures(outcome)) == ["unstoppable"]

@@ -107,6 +107,8 @@ pub(crate) struct Peer {
     /// How the client's latest connection ended. A connection that the client closed before its
     /// first response does not count.
     pub last_disconnect: Disconnect,
+    /// When one of the client's connections last ended as [`Disconnect::Dropped`].
+    pub last_dropped_ms: Option<RunMs>,
     /// The client's member id in each classic or KIP-848 group.
     pub member_ids: BTreeMap<String, String>,
     /// The groups in which the client has been a member, as opposed to only committing offsets.
@@ -292,6 +294,12 @@ impl Peer {
     /// Returns whether the client has no open connection, and its last one ended in this way.
     pub(crate) fn has_left(&self, how: Disconnect) -> bool {
         self.connections == 0 && self.last_disconnect == how
+    }
+
+    /// Returns whether the client has lost a connection, and has neither written nor fetched since.
+    pub(crate) fn was_interrupted(&self) -> bool {
+        let last_work_ms = self.wrote.iter().chain(&self.fetched).map(|span| span.end);
+        self.last_dropped_ms.is_some() && self.last_dropped_ms >= last_work_ms.max()
     }
 
     pub(crate) fn on_write(&mut self, now: RunMs) {

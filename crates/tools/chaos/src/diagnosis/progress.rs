@@ -39,6 +39,15 @@ pub(crate) enum Process {
     Ended,
 }
 
+/// How long an application is meant to work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lifetime {
+    /// A service, which works until it is stopped.
+    UntilStopped,
+    /// A job or a test, which decides itself when it is done with a client.
+    UntilDone,
+}
+
 /// What the proxy saw of one group on one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reading {
@@ -54,10 +63,14 @@ pub(crate) struct Reading {
 pub(crate) type Groups = BTreeMap<String, BTreeMap<TopicPartition, Reading>>;
 
 /// Describes each client that was working steadily when the `faults` began, and that has neither
-/// worked since they ended nor closed its connections cleanly.
+/// worked since they ended nor finished its work.
+///
+/// A client has finished if it has closed its connections cleanly. In a service, it must also have
+/// worked since it last lost a connection: a thread that dies of an error often closes its client.
 pub(crate) fn silent_clients(
     history: &History,
     faults: &Range<RunMs>,
+    lifetime: Lifetime,
     process: &dyn Fn(u32) -> Process,
 ) -> Vec<String> {
     let since_ms = faults.end;
@@ -95,7 +108,10 @@ pub(crate) fn silent_clients(
             .then(|| format!("{} has not polled since {}", peer.name(), seconds(read_ms)))
     };
     let present = history.clients.iter().filter(|peer| {
-        let is_dropped = peer.has_left(Disconnect::Dropped);
+        let is_abandoned = lifetime == Lifetime::UntilStopped
+            && peer.has_left(Disconnect::Closed)
+            && peer.was_interrupted();
+        let is_dropped = is_abandoned || peer.has_left(Disconnect::Dropped);
         // While the nodes are down, the proxy cannot see a client close. A client counts as closed
         // if a later client has taken over its role.
         match peer.pid.map_or(Process::Running, process) {
@@ -265,6 +281,10 @@ mod tests {
     }
 
     fn is_silent(change: impl FnOnce(&mut Peer)) -> bool {
+        is_silent_in(Lifetime::UntilStopped, change)
+    }
+
+    fn is_silent_in(lifetime: Lifetime, change: impl FnOnce(&mut Peer)) -> bool {
         let mut peer = Peer {
             pid: Some(1),
             wrote: Some(0..5_000),
@@ -282,7 +302,7 @@ mod tests {
             2 => Process::Ended,
             _ => Process::ExitedAlone,
         };
-        !silent_clients(&history, &(5_000..6_000), &process).is_empty()
+        !silent_clients(&history, &(5_000..6_000), lifetime, &process).is_empty()
     }
 
     #[test]
@@ -296,6 +316,22 @@ mod tests {
             peer.wrote = Some(0..7_000);
             peer.fetched = Some(0..5_000);
         }));
+    }
+
+    #[test]
+    fn a_service_may_close_a_client_only_if_it_has_worked_since_it_lost_a_connection() {
+        let closed_after_a_drop_at = |dropped_ms| {
+            move |peer: &mut Peer| {
+                peer.last_dropped_ms = Some(dropped_ms);
+                disconnect(peer, Disconnect::Closed);
+            }
+        };
+        assert!(is_silent(closed_after_a_drop_at(5_010)));
+        assert!(!is_silent(closed_after_a_drop_at(4_990)));
+        assert!(!is_silent_in(
+            Lifetime::UntilDone,
+            closed_after_a_drop_at(5_010)
+        ));
     }
 
     #[test]

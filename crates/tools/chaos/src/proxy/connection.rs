@@ -265,7 +265,7 @@ impl Connection<'_> {
                 .iter()
                 .any(|request| request.api == Some(Api::Produce));
             let how = if has_write { Disconnect::Dropped } else { how };
-            recorder.disconnected(&state.session, how);
+            recorder.disconnected(&state.session, how, now);
             for request in &state.pending {
                 recorder.unanswered(&state.session, request, now);
             }

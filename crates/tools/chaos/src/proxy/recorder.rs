@@ -178,12 +178,15 @@ impl Recorder {
     }
 
     /// Counts a connection as closed.
-    pub(super) fn disconnected(&mut self, session: &Session, how: Disconnect) {
+    pub(super) fn disconnected(&mut self, session: &Session, how: Disconnect, now: RunMs) {
         let Some(client) = session.client else { return };
         let Some(peer) = self.history.clients.get_mut(client) else {
             return;
         };
         peer.connections = peer.connections.saturating_sub(1);
+        if how == Disconnect::Dropped {
+            peer.last_dropped_ms = Some(now);
+        }
         // A client that closes a connection before its first response may only be trying another
         // address. librdkafka 2.16 does that when it has lost all brokers and bootstraps again.
         if how == Disconnect::Dropped || session.has_response {

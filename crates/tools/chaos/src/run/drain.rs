@@ -15,7 +15,7 @@ use crate::{
     application::is_alive,
     audit::{self, Offsets},
     clock::RunMs,
-    diagnosis::progress::{self, Groups},
+    diagnosis::progress::{self, Groups, Lifetime},
     error::{Context, Result},
     finding::{Finding, FindingKind, Severity},
     history::History,
@@ -40,8 +40,8 @@ struct Backlog {
     end: i64,
 }
 
-/// Waits until every client has worked since the last of `faults`, or has closed. If a client does
-/// neither in time, records a `stuck` finding, and returns `false` unless the user allows that
+/// Waits until every client has worked since the last of `faults`, or has finished. If a client
+/// does neither in time, records a `stuck` finding, and returns `false` unless the user allows that
 /// finding.
 pub(super) async fn wait_for_clients(engine: &Engine<'_>, faults: &[Injected]) -> bool {
     let Some(first) = faults.first() else {
@@ -49,14 +49,21 @@ pub(super) async fn wait_for_clients(engine: &Engine<'_>, faults: &[Injected]) -
     };
     let during = first.start_ms..faults.iter().map(|fault| fault.end_ms).max().unwrap_or(0);
     let patience = engine.plan.checks.patience;
+    let lifetime = if engine.plan.is_service() {
+        Lifetime::UntilStopped
+    } else {
+        Lifetime::UntilDone
+    };
+    let process = |pid| engine.instances.process(pid);
     let began = Instant::now();
     let mut shown_at = began;
     while !engine.has_found(FindingKind::Stuck) {
         // If the history is incomplete, a client that looks silent may in fact be working.
         let silent = engine.proxy.inspect(|history| {
-            history.gaps.is_empty().then(|| {
-                progress::silent_clients(history, &during, &|pid| engine.instances.process(pid))
-            })
+            history
+                .gaps
+                .is_empty()
+                .then(|| progress::silent_clients(history, &during, lifetime, &process))
         });
         let mut silent = silent.unwrap_or_default();
         if silent.is_empty() || !engine.sleep(POLL).await {
