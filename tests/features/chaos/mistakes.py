@@ -1,11 +1,12 @@
-"""Applications for `ottla chaos` whose mistakes do not depend on timing. Each runs until SIGTERM kills it."""
+"""Applications for `ottla chaos` whose mistakes do not depend on timing. Each runs until SIGTERM."""
 
 import os
 import signal
 import sys
+import threading
 import time
 
-from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
+from confluent_kafka import OFFSET_END, Consumer, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 _CONFIG = {"bootstrap.servers": os.environ.get("KAFKA_BOOTSTRAP_SERVERS"), "client.id": "app"}
@@ -75,6 +76,31 @@ def give_up_and_close() -> None:
     signal.pause()
 
 
+def copy_own_orders(*, commits_last_order: bool) -> None:
+    """Writes orders, and copies them to invoices. After SIGTERM it writes one more order, but no invoice."""
+    stopping = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+    producer = Producer(_CONFIG | {"enable.idempotence": True})
+    consumer = Consumer(_CONFIG | {"group.id": "billing", "enable.auto.commit": False})
+    consumer.assign([TopicPartition("orders", 0, 0)])
+
+    def next_order() -> Message:
+        producer.produce("orders", str(time.time_ns()), partition=0)
+        producer.flush()
+        while not (order := consumer.poll(0.05)) or order.error():
+            pass
+        return order
+
+    while not stopping.is_set():
+        order = next_order()
+        producer.produce("invoices", order.value())
+        producer.flush()
+        consumer.commit(order)
+    order = next_order()
+    if commits_last_order:
+        consumer.commit(order, asynchronous=False)
+
+
 if __name__ == "__main__":
     if sys.argv[1] == "skip":
         skip()
@@ -82,5 +108,7 @@ if __name__ == "__main__":
         give_up()
     elif sys.argv[1] == "give-up-and-close":
         give_up_and_close()
+    elif sys.argv[1] in ("lose-last-order", "leave-last-order"):
+        copy_own_orders(commits_last_order=sys.argv[1] == "lose-last-order")
     else:
         leave_open(is_forgotten=sys.argv[1] == "hang")

@@ -73,6 +73,23 @@ def test_late_output_of_the_application_does_not_end_the_chaos_run(run: Run, mod
     assert _status(outcome, "keeps its order") == "not_checked", "no key of the generated orders repeats"
 
 
+@pytest.mark.parametrize(("mistake", "option", "code"), [
+    ("lose-last-order", "--unordered", _FAILED),
+    ("lose-last-order", "--keep-going", _PASSED),
+    ("leave-last-order", "--unordered", _PASSED),
+])
+def test_an_input_that_arrives_while_the_application_stops_is_lost_only_if_it_was_committed(
+    run: Run, mistake: str, option: str, code: int
+) -> None:
+    options = ["--topic=orders", "--topic=invoices", "--expect=orders:invoices:at-least-once", option]
+    outcome = run(code, _MILD, options, sys.executable, Path(__file__).with_name("mistakes.py"), mistake)
+    if code == _FAILED:
+        assert _failures(outcome)["missing"]["count"] == 1
+    else:
+        (remark,) = (found["remark"] for found in outcome["properties"] if "reaches invoices" in found["claim"])
+        assert remark.endswith("; 1 more came too late to be checked")
+
+
 @pytest.mark.parametrize(("command", "options", "code", "status"), [
     ((*_PIPELINE, "one-briefly"), [], _FAILED, "failed"),
     ((*_PIPELINE, "one-briefly"), ["--unordered"], _PASSED, "not_checked"),

@@ -43,7 +43,7 @@ pub(crate) struct Audit<'a> {
     rule: &'a Expectation,
     input: Reader,
     output: Reader,
-    /// Below these offsets, an input without an output is lost even if the work is unfinished.
+    /// Below these offsets, an input without an output is lost, however far the work has got.
     pub lost_below: Offsets,
     /// The read error that ended the last wait for the application's outputs too early.
     pub wait_error: Option<ChaosError>,
@@ -96,6 +96,13 @@ impl<'a> Audit<'a> {
         &self.rule.outputs
     }
 
+    /// Returns the rule's output topics and its input topic.
+    pub(crate) fn topics(&self) -> Vec<String> {
+        let mut topics = self.rule.outputs.clone();
+        topics.push(self.rule.input.clone());
+        topics
+    }
+
     /// Returns the offsets up to which the input has been read.
     pub(crate) fn input_ends(&self) -> Offsets {
         self.input.positions.clone()
@@ -138,7 +145,7 @@ impl<'a> Audit<'a> {
             Work::Unfinished => Some(UNFINISHED),
             Work::Finished(_) => (!is_comparable).then_some("the records cannot be compared"),
         };
-        for mut property in self.properties(obstacle) {
+        for mut property in self.properties(work, obstacle) {
             // Keep only the kinds that this rule has found, so that a finding of another `--expect`
             // rule cannot refute this rule's properties.
             property
@@ -197,16 +204,32 @@ impl<'a> Audit<'a> {
         Ok(())
     }
 
+    /// Returns whether an input must have its output by now.
+    fn is_due(&self, input: &Record, work: &Work) -> bool {
+        let place = &input.place;
+        let is_finished = match work {
+            Work::Finished(ends) => place.is_below(ends) || !ends.contains_key(&place.partition),
+            Work::Unfinished => false,
+        };
+        is_finished || place.is_below(&self.lost_below)
+    }
+
+    /// Says how many inputs were checked for an output.
+    fn extent(&self, work: &Work) -> String {
+        let mut pending = self.input.tally.compare(&self.output.tally).missing;
+        pending.retain(|record| !self.is_due(record, work));
+        let checked = self.input.count() - pending.len();
+        match pending.len() {
+            0 => format!("{checked} records"),
+            late => format!("{checked} records; {late} more came too late to be checked"),
+        }
+    }
+
     /// Returns the violations of the rule among the records that have been read.
     pub(crate) fn findings(&self, work: &Work) -> Vec<Finding> {
         let input = &self.rule.input;
         let output = self.rule.outputs.join(" or ");
-        let is_due = |record: &Record| match work {
-            Work::Finished(ends) => {
-                record.place.is_below(ends) || !ends.contains_key(&record.place.partition)
-            }
-            Work::Unfinished => record.place.is_below(&self.lost_below),
-        };
+        let is_due = |record: &Record| self.is_due(record, work);
         let mut difference = self.input.tally.compare(&self.output.tally);
         difference.missing.retain(|record| is_due(record));
         if self.rule.guarantee == Guarantee::AtLeastOnce {
@@ -289,18 +312,14 @@ impl<'a> Audit<'a> {
 
     /// Returns the properties that the rule claims. If `obstacle` is set, all are marked as not
     /// checked for that reason.
-    fn properties(&self, obstacle: Option<&str>) -> Vec<Property> {
+    fn properties(&self, work: &Work, obstacle: Option<&str>) -> Vec<Property> {
         let input = &self.rule.input;
         let output = self.rule.outputs.join(" or ");
         let complete = Property::new(
             format!("each record of {input} reaches {output}"),
             &[FindingKind::Missing],
         );
-        let mut properties = vec![
-            complete
-                .unless(obstacle)
-                .with_extent(format!("{} records", self.input.count())),
-        ];
+        let mut properties = vec![complete.unless(obstacle).with_extent(self.extent(work))];
         if self.rule.guarantee == Guarantee::ExactlyOnce {
             let claim = format!("no record of {input} reaches {output} twice");
             properties.push(Property::new(claim, &[FindingKind::Repeated]).unless(obstacle));

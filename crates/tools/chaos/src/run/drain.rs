@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
+    fs,
     time::Duration,
 };
 
@@ -281,15 +282,11 @@ async fn backlogs(engine: &Engine<'_>, ends: &Offsets) -> Result<Vec<Backlog>> {
         partition,
     };
     for (group, partitions) in groups(engine) {
-        let stored = engine
-            .admin
-            .group_offsets(&group, None)
-            .await
-            .context(format_args!("read the offsets of {group}"))?;
+        let stored = stored_offsets(engine, &group).await?;
         for (partition, reading) in partitions {
             let delivered = reading.delivered.filter(|_| uncommitted.contains(&group));
             let position = delivered
-                .or(stored.get(&partition).map(|stored| stored.offset))
+                .or(stored.get(&partition).copied())
                 .or(reading.start);
             all.push(backlog(&group, partition, position.unwrap_or(0)));
         }
@@ -330,6 +327,46 @@ async fn backlogs(engine: &Engine<'_>, ends: &Offsets) -> Result<Vec<Backlog>> {
         }
     }
     Ok(backlogs)
+}
+
+/// Returns, for each consumed partition, the offset that all of its groups have committed.
+pub(super) async fn committed_by_all(engine: &Engine<'_>) -> Result<Offsets> {
+    let mut lowest = Offsets::new();
+    let mut lower = |partition, offset: i64| {
+        let known = lowest.entry(partition).or_insert(offset);
+        *known = offset.min(*known);
+    };
+    for (group, partitions) in groups(engine) {
+        let stored = stored_offsets(engine, &group).await?;
+        for partition in partitions.into_keys() {
+            let offset = stored.get(&partition).copied().unwrap_or(0);
+            lower(partition, offset);
+        }
+    }
+    for share in share_offsets(engine).await? {
+        lower(share.partition, share.position);
+    }
+    Ok(lowest)
+}
+
+async fn stored_offsets(engine: &Engine<'_>, group: &str) -> Result<Offsets> {
+    let stored = engine
+        .admin
+        .group_offsets(group, None)
+        .await
+        .context(format_args!("read the offsets of {group}"))?;
+    Ok(stored
+        .into_iter()
+        .map(|(partition, stored)| (partition, stored.offset))
+        .collect())
+}
+
+/// Returns whether the application may keep records for later: in a state file, or in a topic
+/// that it writes and that is not among `known_topics`.
+pub(super) fn may_queue_records(engine: &Engine<'_>, known_topics: &[String]) -> bool {
+    let files = fs::read_dir(engine.instances.state).map_or(0, Iterator::count);
+    let written = engine.proxy.inspect(History::written_topics);
+    files > engine.plan.feeds.len() || written.iter().any(|topic| !known_topics.contains(topic))
 }
 
 /// Returns the start offsets of the share groups, as empty backlogs.

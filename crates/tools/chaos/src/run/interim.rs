@@ -9,7 +9,7 @@
 //!   outputs.
 //! * The application did not write the missing output when it got SIGTERM either.
 
-use std::{fs, time::Duration};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -160,14 +160,7 @@ impl<'a> InterimCheck<'a> {
     /// Returns how long to wait for a late output. An application that has state files or writes to
     /// further topics may queue records there, so it gets the whole drain timeout.
     fn pause(&self, outputs: &[String]) -> Duration {
-        let files = fs::read_dir(self.engine.instances.state).map_or(0, Iterator::count);
-        let has_further_topic = self.engine.proxy.inspect(|history| {
-            history
-                .written_topics()
-                .iter()
-                .any(|topic| !outputs.contains(topic))
-        });
-        if files > self.engine.plan.feeds.len() || has_further_topic {
+        if drain::may_queue_records(self.engine, outputs) {
             self.engine.plan.checks.patience.max(PAUSE)
         } else {
             PAUSE

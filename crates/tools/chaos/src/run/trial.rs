@@ -342,7 +342,10 @@ impl Trial<'_> {
             supervise::expire_dead_clients(engine).await;
         }
         let mut source = self.source();
-        for audit in audits {
+        for mut audit in audits {
+            if matches!(work, Work::Finished(_)) && self.is_commit_final(&audit) {
+                audit.lost_below = drain::committed_by_all(engine).await?;
+            }
             audit.judge(&mut source, &work, outcome).await;
         }
         if let Some(command) = &plan.checks.command {
@@ -366,6 +369,15 @@ impl Trial<'_> {
         baseline::read_outputs(&mut source, Vec::from_iter(written))
             .await
             .map(Some)
+    }
+
+    /// Returns whether the stopped application would never process an input again once its groups
+    /// have committed past it. This decides about the inputs that arrived while the run drained.
+    fn is_commit_final(&self, audit: &Audit<'_>) -> bool {
+        let plan = self.engine.plan;
+        plan.is_service()
+            && !plan.checks.keeps_going
+            && !drain::may_queue_records(self.engine, &audit.topics())
     }
 
     /// Runs the command of `--check`. The command bypasses the proxy, so that its clients are not
