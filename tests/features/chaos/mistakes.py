@@ -71,8 +71,11 @@ def give_up() -> None:
 
 
 def give_up_and_close() -> None:
-    """Stops sending at the first error, and closes the producer once it has reconnected."""
+    """Stops sending at the first error, and closes the producer once it has reconnected. Then sends an alert."""
     _send_until_an_error().list_topics()
+    alerts = Producer(_CONFIG | {"client.id": "alerts"})
+    alerts.produce("alerts", b"the worker has died")
+    alerts.flush()
     signal.pause()
 
 

@@ -87,7 +87,7 @@ def test_an_input_that_arrives_while_the_application_stops_is_lost_only_if_it_wa
         assert _failures(outcome)["missing"]["count"] == 1
     else:
         (remark,) = (found["remark"] for found in outcome["properties"] if "reaches invoices" in found["claim"])
-        assert remark.endswith("; 1 more came too late to be checked")
+        assert remark.endswith("; not checked: 1 without an output that arrived after the faults")
 
 
 @pytest.mark.parametrize(("command", "options", "code", "status"), [
@@ -173,7 +173,7 @@ def test_a_stuck_producer_fails_the_chaos_run_even_if_a_later_restart_revives_it
 @pytest.mark.timed
 def test_a_producer_that_is_closed_after_it_has_given_up_fails_the_chaos_run(run: Run) -> None:
     command = (sys.executable, Path(__file__).with_name("mistakes.py"), "give-up-and-close")
-    outcome = run(_FAILED, "kill all for 6s", ["--topic=orders", "--drain-timeout=8s"], *command)
+    outcome = run(_FAILED, "kill all for 6s", ["--topic=orders", "--topic=alerts", "--drain-timeout=8s"], *command)
     assert "app has written nothing since" in _failures(outcome)["stuck"]["description"]
 
 

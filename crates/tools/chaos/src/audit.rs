@@ -221,7 +221,9 @@ impl<'a> Audit<'a> {
         let checked = self.input.count() - pending.len();
         match pending.len() {
             0 => format!("{checked} records"),
-            late => format!("{checked} records; {late} more came too late to be checked"),
+            late => format!(
+                "{checked} records; not checked: {late} without an output that arrived after the faults"
+            ),
         }
     }
 

@@ -55,7 +55,7 @@ kinds! {
     Changed = "changed", Failure, "an output does not occur in a run without faults";
     CheckFailed = "check-failed", Failure, "the check command failed";
     Behind = "behind", Failure, "a group did not catch up";
-    Stuck = "stuck", Failure, "a client neither worked again nor closed";
+    Stuck = "stuck", Failure, "a client neither worked again nor finished its work";
     Crashed = "crashed", Failure, "the application exited with an error";
     Unstoppable = "unstoppable", Failure, "the application had to be killed after SIGTERM";
     Restarted = "restarted", Note, "the application exited with an error after it was fenced";

@@ -107,8 +107,9 @@ pub(crate) struct Peer {
     /// How the client's latest connection ended. A connection that the client closed before its
     /// first response does not count.
     pub last_disconnect: Disconnect,
-    /// When one of the client's connections last ended as [`Disconnect::Dropped`].
-    pub last_dropped_ms: Option<RunMs>,
+    /// When a connection first ended as [`Disconnect::Dropped`] after the client's last write or
+    /// fetch. It is stale if the client has worked since.
+    pub dropped_ms: Option<RunMs>,
     /// The client's member id in each classic or KIP-848 group.
     pub member_ids: BTreeMap<String, String>,
     /// The groups in which the client has been a member, as opposed to only committing offsets.
@@ -296,10 +297,11 @@ impl Peer {
         self.connections == 0 && self.last_disconnect == how
     }
 
-    /// Returns whether the client has lost a connection, and has neither written nor fetched since.
-    pub(crate) fn was_interrupted(&self) -> bool {
-        let last_work_ms = self.wrote.iter().chain(&self.fetched).map(|span| span.end);
-        self.last_dropped_ms.is_some() && self.last_dropped_ms >= last_work_ms.max()
+    /// Returns how long the client had been idle when it lost a connection. Returns `None` if it
+    /// has lost none since its last write or fetch.
+    pub(crate) fn idle_ms_before_drop(&self) -> Option<u64> {
+        let work_ends = self.wrote.iter().chain(&self.fetched).map(|span| span.end);
+        self.dropped_ms?.checked_sub(work_ends.max()?)
     }
 
     pub(crate) fn on_write(&mut self, now: RunMs) {

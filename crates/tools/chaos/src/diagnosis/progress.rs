@@ -65,8 +65,8 @@ pub(crate) type Groups = BTreeMap<String, BTreeMap<TopicPartition, Reading>>;
 /// Describes each client that was working steadily when the `faults` began, and that has neither
 /// worked since they ended nor finished its work.
 ///
-/// A client has finished if it has closed its connections cleanly. In a service, it must also have
-/// worked since it last lost a connection: a thread that dies of an error often closes its client.
+/// A client has finished if it has closed its connections cleanly. In a service, its work must not
+/// have ended with an interruption: a thread that dies of an error often closes its client.
 pub(crate) fn silent_clients(
     history: &History,
     faults: &Range<RunMs>,
@@ -110,18 +110,17 @@ pub(crate) fn silent_clients(
     let present = history.clients.iter().filter(|peer| {
         let is_abandoned = lifetime == Lifetime::UntilStopped
             && peer.has_left(Disconnect::Closed)
-            && peer.was_interrupted();
+            && was_interrupted(peer);
         let is_dropped = is_abandoned || peer.has_left(Disconnect::Dropped);
         // While the nodes are down, the proxy cannot see a client close. A client counts as closed
         // if a later client has taken over its role.
         match peer.pid.map_or(Process::Running, process) {
             Process::Running if is_dropped => {
-                !history.clients_of(peer.pid).any(|new| replaces(new, peer))
+                !has_successor(history, peer, |new| new.pid == peer.pid)
             }
             Process::Running => !peer.has_left(Disconnect::Closed),
             Process::ExitedAlone => {
-                (is_dropped || peer.has_failed_write)
-                    && !history.clients.iter().any(|new| replaces(new, peer))
+                (is_dropped || peer.has_failed_write) && !has_successor(history, peer, |_| true)
             }
             Process::Ended => false,
         }
@@ -129,14 +128,34 @@ pub(crate) fn silent_clients(
     present.filter_map(silence).collect()
 }
 
-/// Returns whether `new` began to write or to fetch after `old` had stopped doing so.
-fn replaces(new: &Peer, old: &Peer) -> bool {
+/// Returns whether the client's work ended with a failed write or with a lost connection.
+fn was_interrupted(peer: &Peer) -> bool {
+    let idle_ms = peer.idle_ms_before_drop();
+    peer.has_failed_write || idle_ms.is_some_and(|idle_ms| idle_ms <= PAUSE_MS_MAX)
+}
+
+/// Returns whether a candidate began to fetch, or to write to one of the topics of `old`, after
+/// `old` had stopped doing so.
+fn has_successor(history: &History, old: &Peer, is_candidate: impl Fn(&Peer) -> bool) -> bool {
     let follows = |new: &Option<Range<RunMs>>, old: &Option<Range<RunMs>>| {
         new.as_ref()
             .zip(old.as_ref())
             .is_some_and(|(new, old)| new.start > old.end)
     };
-    follows(&new.wrote, &old.wrote) || follows(&new.fetched, &old.fetched)
+    let writes = || {
+        history.partitions.iter().flat_map(|(partition, traffic)| {
+            let senders = traffic.attempts.iter().map(|sent| sent.client);
+            senders.map(|sender| (&partition.topic, &history.clients[sender]))
+        })
+    };
+    let old_topics: BTreeSet<_> = writes()
+        .filter(|(_, sender)| std::ptr::eq(*sender, old))
+        .map(|(topic, _)| topic)
+        .collect();
+    let continues_fetching = |new: &Peer| is_candidate(new) && follows(&new.fetched, &old.fetched);
+    let continues_writing = |new: &Peer| is_candidate(new) && follows(&new.wrote, &old.wrote);
+    history.clients.iter().any(continues_fetching)
+        || writes().any(|(topic, new)| continues_writing(new) && old_topics.contains(topic))
 }
 
 /// Returns whether a producer should have had something to write since `since_ms`. A producer in a
@@ -319,15 +338,16 @@ mod tests {
     }
 
     #[test]
-    fn a_service_may_close_a_client_only_if_it_has_worked_since_it_lost_a_connection() {
+    fn a_client_that_a_service_closes_is_silent_if_a_lost_connection_ended_its_work() {
         let closed_after_a_drop_at = |dropped_ms| {
             move |peer: &mut Peer| {
-                peer.last_dropped_ms = Some(dropped_ms);
+                peer.dropped_ms = Some(dropped_ms);
                 disconnect(peer, Disconnect::Closed);
             }
         };
         assert!(is_silent(closed_after_a_drop_at(5_010)));
         assert!(!is_silent(closed_after_a_drop_at(4_990)));
+        assert!(!is_silent(closed_after_a_drop_at(7_000)));
         assert!(!is_silent_in(
             Lifetime::UntilDone,
             closed_after_a_drop_at(5_010)

@@ -184,8 +184,8 @@ impl Recorder {
             return;
         };
         peer.connections = peer.connections.saturating_sub(1);
-        if how == Disconnect::Dropped {
-            peer.last_dropped_ms = Some(now);
+        if how == Disconnect::Dropped && peer.idle_ms_before_drop().is_none() {
+            peer.dropped_ms = Some(now);
         }
         // A client that closes a connection before its first response may only be trying another
         // address. librdkafka 2.16 does that when it has lost all brokers and bootstraps again.

@@ -423,7 +423,7 @@ impl Trial<'_> {
 
     fn list_liveness(&self, outcome: &mut Outcome) {
         let recovery = Property::new(
-            "every client works again or is closed, and every group catches up",
+            "every client works again or has finished, and every group catches up",
             &[FindingKind::Stuck, FindingKind::Behind],
         );
         outcome
