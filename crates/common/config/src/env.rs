@@ -1,6 +1,9 @@
 //! Maps environment variables to config keys, as the Apache, Confluent and Bitnami images do.
 
-use crate::tables::{broker_key, is_open_ended};
+use crate::{
+    declared_topics::CREATE_TOPICS,
+    tables::{broker_key, is_open_ended},
+};
 
 /// `KAFKA_*` variables that configure Kafka's scripts or JVM rather than the broker.
 const EXEMPT: [&str; 11] = [
@@ -17,8 +20,10 @@ const EXEMPT: [&str; 11] = [
     "KAFKA_TOOLS_LOG4J_LOGLEVEL",
 ];
 
-/// Variables that the images pass to `kafka-storage.sh format`, and the keys that replace them.
-const ALIASES: [(&str, &str); 3] = [
+/// Variables that the images pass to `kafka-storage.sh format` or `kafka-topics.sh`, and the keys
+/// that replace them.
+const ALIASES: [(&str, &str); 4] = [
+    ("KAFKA_CREATE_TOPICS", CREATE_TOPICS),
     ("CLUSTER_ID", "cluster.id"),
     ("KAFKA_KRAFT_CLUSTER_ID", "cluster.id"),
     ("KAFKA_INITIAL_CONTROLLERS", "controller.quorum.voters"),

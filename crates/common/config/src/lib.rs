@@ -23,6 +23,7 @@
 mod access;
 mod alter;
 mod cleaner;
+mod declared_topics;
 mod describe;
 mod docs;
 mod dynamic;
@@ -66,6 +67,7 @@ pub use alter::{
     check_topic_config, check_topic_configs,
 };
 pub use cleaner::CleanerConfig;
+pub use declared_topics::{CREATE_TOPICS, DeclaredTopic, DeclaredTopicError};
 pub use describe::{
     ClusterFacts, ConfigEntry, describe_broker, describe_cluster_default, describe_topic,
 };

@@ -10,6 +10,7 @@ use ottla_types::{BrokerId, Levels};
 
 use crate::{
     access::QuotaConfig,
+    declared_topics::DeclaredTopic,
     layers::Layers,
     listeners::Listeners,
     metrics::MetricsConfig,
@@ -165,6 +166,8 @@ pub struct TopicCreationConfig {
     pub num_partitions: i32,
     /// `default.replication.factor`; `None` is min(3, registered brokers), decided at creation.
     pub default_replication_factor: Option<i16>,
+    /// `ottla.create.topics`.
+    pub declared: Vec<DeclaredTopic>,
 }
 
 /// The settings of the group coordinator and of `__consumer_offsets`.

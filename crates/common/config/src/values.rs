@@ -7,6 +7,7 @@ use ottla_types::{BrokerId, Levels};
 
 use crate::{
     access::{self, QuotaConfig},
+    declared_topics,
     dynamic::CORDONED_LOG_DIRS,
     error::{ConfigError, ConfigErrors},
     listeners::Listeners,
@@ -43,6 +44,7 @@ impl ServerConfig {
         crate::group::check_defaults(&statics)?;
         values.check_overrides_per_ip()?;
         let listeners = Listeners::resolve(&statics, roles, hostname)?;
+        let declared = declared_topics::read(&statics, &quorum)?;
         Ok(ServerConfig {
             roles,
             node_id,
@@ -69,6 +71,7 @@ impl ServerConfig {
                 delete_topic_enable: values.flag("delete.topic.enable"),
                 num_partitions: values.number("num.partitions"),
                 default_replication_factor: values.optional("default.replication.factor"),
+                declared,
             },
             groups: values.groups(),
             transactions: values.transactions(),

@@ -3,11 +3,14 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use ottla_config::DeclaredTopic;
 
 const EXAMPLES: &str = "\
 Examples:
   ottla dev
       run three nodes with temporary data; clients connect to localhost:9092
+  ottla dev --topic orders:3 --topic invoices
+      the same with two topics, the first with three partitions
   ottla dev --secure
       the same with TLS, SCRAM and ACLs; prints the client settings
   ottla dev --brokers 1 --data-dir ./data --port 19092
@@ -157,6 +160,10 @@ pub(crate) struct DevArguments {
     /// use ports that are 10000 and 20000 higher
     #[arg(long, default_value_t = 8080)]
     pub(crate) http_port: u16,
+    /// Create this topic if it is missing, such as orders:3 or prices:1:3:compact (repeatable).
+    /// Omitted parts have the brokers' defaults
+    #[arg(long = "topic", value_name = "NAME[:PARTITIONS[:REPLICAS[:POLICY]]]")]
+    pub(crate) topics: Vec<DeclaredTopic>,
     /// Require TLS, SCRAM and ACLs, with generated certificates and passwords
     #[arg(long)]
     pub(crate) secure: bool,

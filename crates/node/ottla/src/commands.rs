@@ -101,6 +101,7 @@ fn exit(reason: &ExitReason) -> ExitCode {
         // Print the exit reason directly to stderr, because logging may be filtered or not yet
         // initialized.
         ExitReason::Config(_)
+        | ExitReason::Bind { .. }
         | ExitReason::Start(_)
         | ExitReason::Fatal(_)
         | ExitReason::ShutdownTimeout
@@ -108,12 +109,6 @@ fn exit(reason: &ExitReason) -> ExitCode {
     }
     reason.into()
 }
-
-const DEV_NEXT_STEPS: &str = "  ottla topic create orders
-  seq 10 | ottla produce orders
-  ottla consume orders --from-beginning --until-end
-
-Only warnings are logged; --log-level info shows more. Stop with Ctrl-C.";
 
 fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result<ExitReason> {
     // The temporary directory is deleted when its guard is dropped, after the cluster has stopped.
@@ -148,6 +143,7 @@ fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result
         data_dir,
         port: arguments.port,
         http_port: arguments.http_port,
+        topics: arguments.topics,
         overrides: arguments.overrides,
     };
     let http_port = options.http_port;
@@ -163,11 +159,24 @@ fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result
         println!("console: {scheme}://127.0.0.1:{http_port}/");
         println!("metrics: {scheme}://127.0.0.1:{http_port}/metrics");
         println!("data: {path} ({kept})");
-        println!("\nTry, in another terminal:");
-        if options.port != 9092 {
-            println!("  export OTTLA_BOOTSTRAP={bootstrap}");
-        }
-        println!("{DEV_NEXT_STEPS}");
+        print_next_steps(&options, bootstrap);
     });
     Ok(reason)
+}
+
+fn print_next_steps(options: &DevOptions, bootstrap: &str) {
+    println!("\nTry, in another terminal:");
+    if options.port != 9092 {
+        println!("  export OTTLA_BOOTSTRAP={bootstrap}");
+    }
+    // The suggested records have no keys, which a compacted topic would refuse.
+    let mut topics = options.topics.iter();
+    let declared = topics.find(|topic| topic.cleanup_policy.as_deref() != Some("compact"));
+    let topic = declared.map_or("numbers", |topic| &topic.name);
+    if declared.is_none() {
+        println!("  ottla topic create {topic}");
+    }
+    println!("  seq 10 | ottla produce {topic}");
+    println!("  ottla consume {topic} --from-beginning --until-end");
+    println!("\nOnly warnings are logged; --log-level info shows more. Stop with Ctrl-C.");
 }

@@ -5,9 +5,12 @@
 
 use std::{collections::BTreeSet, path::PathBuf};
 
-use ottla_config::{ConfigFile, Sources};
+use ottla_config::{CREATE_TOPICS, ConfigFile, DeclaredTopic, Sources};
 
-use crate::exit::ExitReason;
+use crate::{
+    exit::ExitReason,
+    listen::{HTTP_LISTENER, REGISTRY_LISTENER},
+};
 
 /// The size, data directory, ports and settings of a local development cluster.
 #[derive(Clone)]
@@ -19,6 +22,8 @@ pub struct DevOptions {
     pub port: u16,
     /// HTTP port of the first node.
     pub http_port: u16,
+    /// The topics that exist when the cluster is ready.
+    pub topics: Vec<DeclaredTopic>,
     /// `key=value` config overrides applied to every node.
     pub overrides: Vec<String>,
     /// With `--secure`, the generated server properties for a listener named `SASL_SSL`.
@@ -28,7 +33,7 @@ pub struct DevOptions {
 /// Offset from a node's Kafka port to its controller port.
 const CONTROLLER_PORT_OFFSET: u16 = 10;
 
-/// Returns the configuration of each dev node, or an error for an invalid node count or port.
+/// Returns the configuration of each dev node, or an error for an invalid node count, topic or port.
 pub fn dev_sources(options: &DevOptions) -> Result<Vec<Sources>, ExitReason> {
     check(options)?;
     let voters: Vec<String> = (1..=options.brokers)
@@ -48,13 +53,32 @@ pub fn dev_sources(options: &DevOptions) -> Result<Vec<Sources>, ExitReason> {
         .collect())
 }
 
-/// Checks that the Kafka, controller and HTTP port ranges are valid and do not overlap.
+/// Adds to the failure of a listener the option of `ottla dev` that moves its port.
+pub(crate) fn with_port_option(reason: ExitReason) -> ExitReason {
+    let ExitReason::Bind { listener, .. } = &reason else {
+        return reason;
+    };
+    let option = match listener.as_str() {
+        HTTP_LISTENER | REGISTRY_LISTENER => "--http-port",
+        _ => "--port",
+    };
+    ExitReason::Start(format!("{reason}; choose another port with {option}"))
+}
+
+/// Checks that the brokers suffice for the topics, and that the Kafka, controller and HTTP port
+/// ranges are valid and do not overlap.
 fn check(options: &DevOptions) -> Result<(), ExitReason> {
     let reject = |reason: String| Err(ExitReason::Config(reason));
     let count = options.brokers;
     if count == 0 || count > CONTROLLER_PORT_OFFSET {
         return reject(format!(
             "--brokers {count}: must be from 1 to {CONTROLLER_PORT_OFFSET}"
+        ));
+    }
+    let mut topics = options.topics.iter();
+    if let Some(topic) = topics.find(|topic| topic.needs_more_than(count)) {
+        return reject(format!(
+            "--topic {topic} has more replicas than --brokers {count}"
         ));
     }
     let mut taken = BTreeSet::new();
@@ -93,6 +117,7 @@ fn node_file(options: &DevOptions, node: u16, voters: &str) -> String {
     // Backslashes in the path must be escaped in a properties file.
     let data = options.data_dir.join(format!("node-{node}"));
     let data = data.display().to_string().replace('\\', "\\\\");
+    let topics = Vec::from_iter(options.topics.iter().map(DeclaredTopic::to_string)).join(",");
     format!(
         "process.roles=broker,controller
 node.id={node}
@@ -104,6 +129,7 @@ http.listener=127.0.0.1:{http}
 ottla.schema.registry.listener=127.0.0.1:{registry}
 log.dirs={data}
 group.initial.rebalance.delay.ms=0
+{CREATE_TOPICS}={topics}
 {security}"
     )
 }
@@ -121,6 +147,7 @@ mod tests {
             data_dir,
             port,
             http_port: 8080,
+            topics: Vec::new(),
             overrides: Vec::new(),
             security: None,
         }

@@ -1,8 +1,8 @@
 //! Exit reasons of the server process and their exit codes.
 
-use std::process::ExitCode;
+use std::{io, process::ExitCode};
 
-/// The reason why a server process exits. Each variant has its own exit code.
+/// The reason why a server process exits. Each kind of failure has its own exit code.
 #[derive(Debug, thiserror::Error)]
 pub enum ExitReason {
     /// A signal triggered a graceful shutdown, which completed.
@@ -10,7 +10,14 @@ pub enum ExitReason {
     Stopped,
     #[error("{0}")]
     Config(String),
-    /// Startup failed while binding a listener, opening a directory or starting a role.
+    /// A listener, named by its config key or its Kafka name, could not be bound.
+    #[error("listener {listener}: bind {address}: {error}")]
+    Bind {
+        listener: String,
+        address: String,
+        error: io::Error,
+    },
+    /// Startup failed while opening a directory or starting a role.
     #[error("{0}")]
     Start(String),
     /// The running broker or controller failed permanently.
@@ -28,7 +35,7 @@ impl ExitReason {
     pub fn code(&self) -> u8 {
         match self {
             ExitReason::Stopped => 0,
-            ExitReason::Start(_) => 1,
+            ExitReason::Bind { .. } | ExitReason::Start(_) => 1,
             ExitReason::Config(_) => 2,
             ExitReason::Fatal(_) => 3,
             ExitReason::ShutdownTimeout => 4,

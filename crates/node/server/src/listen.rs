@@ -11,6 +11,9 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::exit::ExitReason;
 
+pub(crate) const HTTP_LISTENER: &str = "http.listener";
+pub(crate) const REGISTRY_LISTENER: &str = "ottla.schema.registry.listener";
+
 /// A node's bound sockets. All except the Kafka and registry sockets are already listening.
 pub(crate) struct BoundListeners {
     /// Sockets for Kafka clients and replication. The gateway calls `listen` on them later.
@@ -69,22 +72,22 @@ fn bind_http(config: &ServerConfig, backlog: i32) -> Result<Option<TcpListener>,
     };
     match bind_address(host, *port, Some(backlog)) {
         Ok(socket) => Ok(Some(socket)),
-        Err(error) if config.statics().explicit("http.listener").is_none() => {
+        Err(error) if config.statics().explicit(HTTP_LISTENER).is_none() => {
             tracing::warn!(port, %error, "running without metrics and health checks: set http.listener");
             Ok(None)
         }
-        Err(error) => Err(bind_error("http.listener", host, *port, &error)),
+        Err(error) => Err(bind_error(HTTP_LISTENER, host, *port, error)),
     }
 }
 
 fn bind_registry((host, port): &(String, u16)) -> Result<TcpListener, ExitReason> {
     bind_address(host, *port, None)
-        .map_err(|error| bind_error("ottla.schema.registry.listener", host, *port, &error))
+        .map_err(|error| bind_error(REGISTRY_LISTENER, host, *port, error))
 }
 
 fn bind_listener(listener: &Listener, backlog: Option<i32>) -> Result<Bound, ExitReason> {
     let socket = bind_address(&listener.host, listener.port, backlog)
-        .map_err(|error| bind_error(&listener.name, &listener.host, listener.port, &error))?;
+        .map_err(|error| bind_error(&listener.name, &listener.host, listener.port, error))?;
     let bound_port = socket
         .local_addr()
         .map_or(listener.port, |address| address.port());
@@ -123,8 +126,12 @@ fn bind_ipv6_loopback(host: &str, first: &Bound) -> Option<Bound> {
     })
 }
 
-fn bind_error(name: &str, host: &str, port: u16, error: &io::Error) -> ExitReason {
-    ExitReason::Start(format!("listener {name}: bind {host}:{port}: {error}"))
+fn bind_error(name: &str, host: &str, port: u16, error: io::Error) -> ExitReason {
+    ExitReason::Bind {
+        listener: name.to_owned(),
+        address: format!("{host}:{port}"),
+        error,
+    }
 }
 
 /// Binds as the JVM does: a wildcard is dual-stack if the kernel has IPv6, and a name prefers its

@@ -4,6 +4,7 @@ mod backlog;
 mod console;
 mod contact;
 mod controller_gateway;
+mod declared_topics;
 mod events;
 mod http;
 mod mirrors;
@@ -54,6 +55,7 @@ use crate::{
 
 use state::{BrokerRole, NodeState};
 
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for stopping the roles that are already running after another role fails to start.
 const FAILED_START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -195,6 +197,7 @@ impl Node {
         if let Some((gateway, sockets)) = self.gateway.as_ref().zip(local_sockets) {
             gateway.serve_local(sockets);
         }
+        self.create_declared_topics()?;
         if let Some(socket) = bound.registry {
             self.serve_registry(socket, auth)?;
         }
@@ -426,7 +429,7 @@ impl Node {
     /// Waits until the node serves requests. Polls, because that depends on state in three crates.
     pub(crate) async fn wait_ready(&self) {
         while self.state.not_serving_reason().is_some() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
     }
 

@@ -10,7 +10,7 @@ use ottla_config::{ConfigFile, ServerConfig, Sources};
 
 use crate::{
     chaos_node,
-    dev::{DevOptions, dev_sources},
+    dev::{DevOptions, dev_sources, with_port_option},
     exit::{ExitReason, exit_now},
     hostname, image,
     listen::BoundListeners,
@@ -46,7 +46,7 @@ pub fn run_dev(
     let configs = dev_sources(options)
         .and_then(|nodes| nodes.iter().map(load).collect::<Result<Vec<_>, _>>());
     match configs {
-        Ok(configs) => run_nodes(configs, loggers, ready),
+        Ok(configs) => with_port_option(run_nodes(configs, loggers, ready)),
         Err(reason) => reason,
     }
 }

@@ -1,7 +1,10 @@
 //! The readiness and metrics of a node, for the HTTP endpoints.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -73,6 +76,8 @@ pub(super) struct NodeState {
     has_broker: bool,
     /// Whether `/readyz`, which needs no login, must not reveal topic names or paths.
     hides_names: bool,
+    /// Whether the broker has yet to see all topics of `ottla.create.topics`.
+    pub(super) awaits_topics: AtomicBool,
     catch_up: Mutex<CatchUp>,
     contact: QuorumContact,
     pub(super) security: Arc<NodeSecurity>,
@@ -98,6 +103,7 @@ impl NodeState {
         NodeState {
             has_broker: config.roles.broker,
             hides_names: hides_names(config),
+            awaits_topics: AtomicBool::new(!config.topics.declared.is_empty()),
             catch_up: Mutex::default(),
             contact: QuorumContact::new(config),
             security,
@@ -161,7 +167,7 @@ impl NodeState {
         self.contact.staleness(self.broker(), self.controller.get())
     }
 
-    fn broker_not_serving_reason(&self) -> Option<String> {
+    pub(super) fn broker_not_serving_reason(&self) -> Option<String> {
         let Some(BrokerRole {
             broker, gateway, ..
         }) = self.broker_role.get()
@@ -196,6 +202,12 @@ impl NodeState {
                 "broker is shutting down".to_owned()
             }
         })
+    }
+
+    fn missing_topics(&self) -> Option<String> {
+        let reason = "a topic of ottla.create.topics does not exist yet: see the node's log";
+        let is_waiting = self.awaits_topics.load(Ordering::Relaxed);
+        is_waiting.then(|| reason.to_owned())
     }
 
     /// Describes the worst hang or demotion of a serving broker. Such a broker is not ready,
@@ -354,7 +366,9 @@ impl NodeStatus for NodeState {
         // A serving broker is in contact with the active controller, so it does not depend on the
         // controller role of the same node.
         if self.has_broker {
-            let reason = self.broker_not_serving_reason()?;
+            let reason = self
+                .broker_not_serving_reason()
+                .or_else(|| self.missing_topics())?;
             let controller = self.controller.get();
             Some(
                 match controller.and_then(ControllerHandle::not_ready_reason) {
