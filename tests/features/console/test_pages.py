@@ -72,6 +72,21 @@ def test_a_topic_is_created_changed_and_deleted(site: Site, shared_cluster: Ottl
 
 
 @pytest.mark.quick
+def test_a_topic_is_emptied_unless_it_is_compacted(site: Site, shared_cluster: OttlaProcesses) -> None:
+    topics.create(shared_cluster.bootstrap, "scratch", partitions=2)
+    data.produce(shared_cluster, "scratch", 5)
+    settings = site.get("topics/scratch/settings")
+    assert settings.submit("Empty topic", confirm="other").status == 400
+    assert site.get("topics/scratch").column("Start offset") == ["0", "0"]
+    page = settings.submit("Empty topic", confirm="scratch")
+    assert page.column("Start offset") == page.column("End offset") == ["5", "0"]
+    site.wait("events", "delete records of scratch-0")
+    site.post("topics/+new", name="table", **{"cleanup.policy": "compact"})
+    page = site.post("topics/table/empty", confirm="table")
+    assert page.status == 400 and "table is compacted" in page.text
+
+
+@pytest.mark.quick
 def test_an_offset_reset_applies_exactly_the_previewed_offsets(site: Site, shared_cluster: OttlaProcesses) -> None:
     data.lagging_group(shared_cluster, "billing", "invoices")
     page = site.get("groups/view", id="billing")

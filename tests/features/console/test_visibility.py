@@ -57,6 +57,7 @@ def test_a_console_user_sees_only_the_resources_that_acls_permit(start_cluster: 
     ):
         assert alice.get(path).status == 403, path
     assert not alice.get("topics/public/settings").texts("main form")
+    assert alice.post("topics/public/empty", confirm="public").status == 403
     assert alice.post("topics/public/delete", confirm="public").status == 403
     assert alice.post("groups/reset", id="public", offsets="public:0:0").status == 403
 

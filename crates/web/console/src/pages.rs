@@ -58,6 +58,7 @@ pub(crate) fn routes() -> Router<Console> {
             get(topic_settings::show).post(topic_settings::alter),
         )
         .route("/topics/{topic}/grow", post(topic_settings::grow))
+        .route("/topics/{topic}/empty", post(topic_settings::empty))
         .route("/topics/{topic}/delete", post(topic_settings::delete))
         .route("/groups", get(groups::list))
         .route("/groups/view", get(groups::show))

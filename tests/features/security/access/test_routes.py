@@ -86,6 +86,7 @@ HTTP = {
         GET:/topics/{topic} GET,POST:/topics/{topic}/settings?key=retention.ms&value=987654321
         POST:/topics/{topic}/grow?partitions=2 GET,POST:/topics/{topic}/messages GET:/topics/{topic}/download
         GET:/topics/{topic}/value?partition=0&offset=0 GET,POST:/topics/{topic}/produce GET,POST:/topics/{topic}/resend
+        POST:/topics/{topic}/empty?confirm={topic}
         POST:/topics/+deleted?id={deleted} GET:/groups/view?id={group} POST:/groups/delete?id={group}
         GET,POST:/groups/reset?id={group}&to=earliest GET:/groups/topology?id={group} GET:/clients/{instance}?user=bob
         GET:/registry/view?subject={subject} POST:/transactions?id={txn} POST:/security?name=bob&delete=1

@@ -1,4 +1,4 @@
-//! Creates, configures, grows and deletes topics.
+//! Creates, configures, grows, empties and deletes topics.
 
 use askama::Template;
 use axum::{
@@ -8,7 +8,9 @@ use axum::{
 };
 
 use ottla_access::{Operation, Resource};
-use ottla_client::{ConfigChange, ConfigEntry, ConfigResource, NewTopic};
+use ottla_client::{
+    AdminError, ConfigChange, ConfigEntry, ConfigResource, ErrorCode, NewTopic, TopicPartition,
+};
 
 use super::{params::Params, sources};
 use crate::{
@@ -163,19 +165,64 @@ pub(super) async fn grow(
     Ok(redirect(&cx, &name, ""))
 }
 
+/// Deletes the records of all partitions. The topic, its configs and the groups' offsets stay.
+pub(super) async fn empty(
+    cx: Context,
+    Path(name): Path<String>,
+    Form(params): Form<Params>,
+) -> Result<Response, PageError> {
+    require_confirmation(&params, &name)?;
+    let topic = sources::topic(&cx, &name)?;
+    let partitions = topic.partitions.keys();
+    let ends = partitions.map(|index| (TopicPartition::new(name.as_str(), index.get()), None));
+    let results = cx.admin().delete_records(ends.collect()).await;
+    let emptied = results.values().flatten().count();
+    let Some(error) = results.into_values().find_map(Result::err) else {
+        return Ok(redirect(&cx, &name, ""));
+    };
+    let mut error = explain_refusal(&name, error);
+    if emptied > 0 {
+        let total = topic.partitions.len();
+        error.message = format!("Emptied only {emptied} of {total} partitions. {error}");
+    }
+    Err(error)
+}
+
+/// Explains the error codes of DeleteRecords, whose response has no messages.
+fn explain_refusal(topic: &str, error: AdminError) -> PageError {
+    let AdminError::Rejected(rejection) = &error else {
+        return error.into();
+    };
+    match rejection.code {
+        ErrorCode::PolicyViolation => PageError::bad_request(format!(
+            "{topic} is compacted or read-only, so it cannot be emptied. To empty a compacted \
+             topic, first set its cleanup.policy to compact,delete, which also turns on retention."
+        )),
+        ErrorCode::InvalidTopicException => PageError::bad_request(format!(
+            "{topic} is a protected internal topic, so it cannot be emptied."
+        )),
+        _ => error.into(),
+    }
+}
+
 pub(super) async fn delete(
     cx: Context,
     Path(name): Path<String>,
     Form(params): Form<Params>,
 ) -> Result<Response, PageError> {
-    if !params.is("confirm", &name) {
-        return Err(PageError::bad_request(
-            "Nothing was deleted: type the topic's name to confirm.",
-        ));
-    }
+    require_confirmation(&params, &name)?;
     let results = cx.admin().delete_topics(&[&name]).await?;
     results.into_values().collect::<Result<(), _>>()?;
     Ok(cx.redirect("topics"))
+}
+
+fn require_confirmation(params: &Params, topic: &str) -> Result<(), PageError> {
+    if params.is("confirm", topic) {
+        return Ok(());
+    }
+    Err(PageError::bad_request(
+        "Nothing was deleted: type the topic's name to confirm.",
+    ))
 }
 
 fn redirect(cx: &Context, topic: &str, tab: &str) -> Response {
