@@ -5,7 +5,11 @@ cd "$(dirname "${BASH_SOURCE[0]}")"
 
 link() {
     local target=$1 path && shift
-    for path in "$@"; do mkdir -p "${path%/*}" && ln -s "$target" "$path"; done
+    # Not joined by &&, which would hide a failure of the first command from `set -e`.
+    for path in "$@"; do
+        mkdir -p "$(dirname "$path")"
+        ln -s "$target" "$path"
+    done
 }
 
 # script PATH LINE...

@@ -2,6 +2,7 @@
 
 import os
 import re
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 import pytest
 
 from features.packaging.projects import LIMIT_S, RECORDS, Project, run
+from harness import containers
 from harness.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.docker, pytest.mark.timeout(1200)]
@@ -63,6 +65,42 @@ def test_a_start_command_serves_and_stops_gracefully(project: Make, command: str
     files.execute("kafka", "sh", "-c", "! cub kafka-ready -b localhost:9092 2 1")
     files.compose("stop")
     assert files.exit_code("kafka") == 0
+
+
+def test_every_start_command_starts_a_node(project: Make, image: str) -> None:
+    commands = [
+        "/__cacert_entrypoint.sh /etc/kafka/docker/run", "/etc/kafka/docker/launch",
+        "/etc/confluent/docker/run", "/etc/confluent/docker/launch",
+        "/entrypoint.sh /run.sh", "/opt/bitnami/scripts/kafka/entrypoint.sh /opt/bitnami/scripts/kafka/run.sh",
+        "/usr/bin/kafka-server-start /etc/kafka/kafka.properties",
+        "/usr/bin/kafka-server-start.sh /etc/kafka/server.properties",
+        "/opt/kafka/bin/kafka-server-start.sh /opt/kafka/config/server.properties",
+        "/opt/bitnami/kafka/bin/kafka-server-start.sh /opt/bitnami/kafka/config/server.properties",
+    ]
+    targets = ["(", "-lname", "/usr/bin/kafka-server-start", "-o", "-lname", "/usr/local/libexec/ottla", ")"]
+    links = run("docker", "run", "--rm", "--user=root", image, "find", "/", "-xdev", *targets).split()
+    assert links and set(links) <= set(" ".join(commands).split()), "a start command has no test"
+    services = {f"node-{index}": node(entrypoint=line, network_mode="none") for index, line in enumerate(commands)}
+    files = project({"services": services}).up()
+    for service in services:
+        files.wait_ready(service)
+
+
+def test_the_first_error_stops_the_installation() -> None:
+    containers.make_base_image()
+    # No directory can be made below a file.
+    script = "useradd ottla && touch /opt/bitnami && bash /image/install.sh"
+    mount = f"--volume={containers.DEPLOY / 'image'}:/image:ro"
+    command = ["docker", "run", "--rm", mount, containers.BASE_IMAGE, "sh", "-c", script]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and done.stderr.count("cannot create directory") == 1, done.stderr
+
+
+def test_a_node_starts_with_the_topics_of_its_variable(project: Make) -> None:
+    files = project(single(environment={"KAFKA_CREATE_TOPICS": "kept:3:1,prices:1:1:compact"})).up()
+    files.wait_ready()
+    assert files.read() == []
+    assert "compact" in files.execute("kafka", "ottla", "topic", "describe", "prices")
 
 
 @pytest.mark.parametrize(("directory", "command"), [
