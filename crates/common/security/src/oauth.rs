@@ -1,5 +1,6 @@
 //! SASL/OAUTHBEARER (RFC 7628) with signed JSON Web Tokens (KIP-768).
 
+mod key;
 mod source;
 mod validator;
 

@@ -4,16 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use hyper::Request;
-use jsonwebtoken::{
-    AlgorithmFamily, DecodingKey, Validation,
-    jwk::{Jwk, PublicKeyUse},
-};
-use serde::Deserialize as _;
+use jsonwebtoken::{AlgorithmFamily, Validation};
 use serde_json::Value;
 use tokio::sync::Notify;
 
 use ottla_tasks::Backoff;
 
+use super::key::{SigningKey, TokenHeader};
 use crate::{
     error::{AuthError, SettingError},
     http::{Endpoint, FetchError},
@@ -36,7 +33,7 @@ pub(crate) struct Validator {
     refresh_interval: Duration,
     backoff: Duration,
     backoff_max: Duration,
-    keys: ArcSwap<Vec<(Option<String>, DecodingKey)>>,
+    keys: ArcSwap<Vec<(Option<String>, SigningKey)>>,
     refresh_requested: Notify,
     refreshed: Notify,
 }
@@ -93,17 +90,14 @@ impl Validator {
 
     /// Verifies a token's signature and claims. The login lasts until the token expires.
     pub(crate) fn validate(&self, token: &str) -> Result<Login, AuthError> {
-        let header = jsonwebtoken::decode_header(token)
-            .map_err(|_| AuthError::new("the token is not a signed JWT"))?;
-        let mut error = AuthError::new("the token's signing key is not in the JWKS");
+        let header = TokenHeader::of(token)
+            .ok_or_else(|| AuthError::new("the token is not a signed JWT"))?;
+        let mut error = AuthError::new(
+            "the token's signing key is not in the JWKS, or was skipped as unusable",
+        );
         for key in self.candidates(header.kid.as_deref()) {
-            // The key decides which algorithms are acceptable, never the token.
-            let validation = Validation {
-                algorithms: key.family().algorithms().to_vec(),
-                ..self.validation.clone()
-            };
-            match jsonwebtoken::decode::<Value>(token, &key, &validation) {
-                Ok(token) => return self.login(&token.claims),
+            match key.verify(token, &self.validation) {
+                Ok(claims) => return self.login(&claims),
                 Err(cause) => error = AuthError::new(format!("invalid token: {cause}")),
             }
         }
@@ -135,7 +129,7 @@ impl Validator {
     }
 
     /// Returns the keys that match a key id, and requests a refresh if there are none.
-    fn candidates(&self, key_id: Option<&str>) -> Vec<DecodingKey> {
+    fn candidates(&self, key_id: Option<&str>) -> Vec<SigningKey> {
         let keys = self.keys.load();
         let matching = keys
             .iter()
@@ -156,8 +150,8 @@ impl Validator {
     }
 
     fn lacks_key(&self, token: &str) -> bool {
-        jsonwebtoken::decode_header(token)
-            .is_ok_and(|header| self.candidates(header.kid.as_deref()).is_empty())
+        TokenHeader::of(token)
+            .is_some_and(|header| self.candidates(header.kid.as_deref()).is_empty())
     }
 
     /// Loads the key set. HTTP requests are retried for `retry.backoff.max.ms`.
@@ -201,21 +195,20 @@ impl Validator {
     /// Replaces the keys with the signing keys of a JSON Web Key Set (RFC 7517).
     fn store_keys(&self, body: &[u8]) -> Result<(), KeySetError> {
         let set: Value = serde_json::from_slice(body).map_err(KeySetError::Malformed)?;
-        // Providers also publish encryption keys and key types that are irrelevant here.
-        let keys: Vec<_> = set["keys"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .flat_map(Jwk::deserialize)
-            .filter(|jwk| {
-                matches!(
-                    jwk.common.public_key_use,
-                    None | Some(PublicKeyUse::Signature)
-                )
-            })
-            .filter_map(|jwk| Some((jwk.common.key_id.clone(), DecodingKey::from_jwk(&jwk).ok()?)))
-            .filter(|(_, key)| key.family() != AlgorithmFamily::Hmac)
-            .collect();
+        let mut keys = Vec::new();
+        // Providers also publish encryption keys.
+        let all = set["keys"].as_array().into_iter().flatten();
+        for jwk in
+            all.filter(|jwk| jwk.is_object() && (jwk["use"].is_null() || jwk["use"] == "sig"))
+        {
+            let key_id = jwk["kid"].as_str().map(str::to_owned);
+            match SigningKey::parse(jwk) {
+                Ok(key) => keys.push((key_id, key)),
+                Err(reason) => {
+                    tracing::warn!(key_id, reason, "skipping an unusable key of the JWKS")
+                }
+            }
+        }
         if keys.is_empty() {
             return Err(KeySetError::NoSigningKey);
         }
