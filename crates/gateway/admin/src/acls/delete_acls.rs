@@ -45,6 +45,7 @@ pub(crate) async fn handle(cx: &RequestContext, request: DeleteAclsRequest) -> D
     }
     let rows = merge_results(checked, deleted).map(|result| match result {
         Ok((_, acls)) => DeleteAclsFilterResult::default()
+            .with_error_message(None)
             .with_matching_acls(acls.into_iter().map(row).collect()),
         Err(rejection) => failed(rejection),
     });
@@ -53,6 +54,7 @@ pub(crate) async fn handle(cx: &RequestContext, request: DeleteAclsRequest) -> D
 
 fn row(acl: Acl) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl::default()
+        .with_error_message(None)
         .with_resource_type(acl.resource_type.code())
         .with_resource_name(acl.resource_name.into())
         .with_pattern_type(acl.pattern_type.code())

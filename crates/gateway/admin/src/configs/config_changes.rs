@@ -394,6 +394,7 @@ fn response_row(
     result: Result<(), Rejection>,
 ) -> AlterConfigsResourceResponse {
     let row = AlterConfigsResourceResponse::default()
+        .with_error_message(None)
         .with_resource_type(resource.resource_type)
         .with_resource_name(resource.resource_name.clone());
     match result {

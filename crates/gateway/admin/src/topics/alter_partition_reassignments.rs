@@ -42,6 +42,7 @@ pub(crate) async fn handle(
             .with_partitions(rows.collect())
     });
     AlterPartitionReassignmentsResponse::default()
+        .with_error_message(None)
         .with_allow_replication_factor_change(allow_replication_factor_change)
         .with_responses(topics.collect())
 }
@@ -58,7 +59,9 @@ fn moves(topic: &ReassignableTopic) -> impl Iterator<Item = Reassignment> {
 }
 
 fn row(partition: i32, result: Result<(), Rejection>) -> ReassignablePartitionResponse {
-    let row = ReassignablePartitionResponse::default().with_partition_index(partition);
+    let row = ReassignablePartitionResponse::default()
+        .with_partition_index(partition)
+        .with_error_message(None);
     match result {
         Ok(()) => row,
         Err(Rejection { code, message }) => row

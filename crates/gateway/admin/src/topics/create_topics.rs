@@ -57,7 +57,9 @@ pub(crate) async fn handle(
         .iter()
         .zip(merge_results(checked, created))
         .map(|(topic, result)| {
-            let row = CreatableTopicResult::default().with_name(topic.name.clone());
+            let row = CreatableTopicResult::default()
+                .with_name(topic.name.clone())
+                .with_error_message(None);
             match result {
                 Ok((new_topic, created)) => succeeded(cx, row, &new_topic, &created),
                 Err(rejection) => failed(row, rejection),

@@ -112,7 +112,9 @@ async fn elect(
 fn response(results: Vec<ElectionResult>) -> ElectLeadersResponse {
     let mut topics: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
     for (topic, partition, result) in results {
-        let row = PartitionResult::default().with_partition_id(partition);
+        let row = PartitionResult::default()
+            .with_partition_id(partition)
+            .with_error_message(None);
         let row = match result {
             Ok(()) => row,
             Err(Rejection { code, message }) => row

@@ -30,7 +30,9 @@ pub(crate) async fn handle(
             found.collect()
         }
     };
-    ListPartitionReassignmentsResponse::default().with_topics(topics)
+    ListPartitionReassignmentsResponse::default()
+        .with_topics(topics)
+        .with_error_message(None)
 }
 
 /// Returns a topic's ongoing reassignments, or `None` if it has none.
