@@ -156,14 +156,16 @@ fn partition(
     state: &PartitionRecord,
 ) -> DescribeTopicPartitionsResponsePartition {
     let (leader_id, code) = lookup::leader(image, state.leader(), listener);
+    let is_in_sync = |id: &&_| lookup::is_in_sync(image, state, **id);
+    let (in_sync, down): (Vec<_>, Vec<_>) = state.isr().iter().partition(is_in_sync);
     DescribeTopicPartitionsResponsePartition::default()
         .with_error_code(code.code())
         .with_partition_index(index.get())
         .with_leader_id(leader_id)
         .with_leader_epoch(state.leader_epoch().get())
         .with_replica_nodes(wire_ids(state.replicas()))
-        .with_isr_nodes(wire_ids(state.isr().iter()))
-        .with_eligible_leader_replicas(Some(wire_ids(state.elr().iter())))
+        .with_isr_nodes(wire_ids(in_sync))
+        .with_eligible_leader_replicas(Some(wire_ids(state.elr().iter().chain(down))))
         .with_last_known_elr(Some(wire_ids(state.last_known_elr().iter())))
         .with_offline_replicas(lookup::offline_replicas(image, state))
 }

@@ -331,13 +331,17 @@ fn partition(
         }
         error => error,
     };
+    let in_sync = state
+        .isr()
+        .iter()
+        .filter(|id| lookup::is_in_sync(image, state, **id));
     MetadataResponsePartition::default()
         .with_error_code(error.code())
         .with_partition_index(index.get())
         .with_leader_id(leader_id)
         .with_leader_epoch(state.leader_epoch().get())
         .with_replica_nodes(lookup::wire_ids(state.replicas().iter().filter(is_visible)))
-        .with_isr_nodes(lookup::wire_ids(state.isr().iter().filter(is_visible)))
+        .with_isr_nodes(lookup::wire_ids(in_sync.filter(is_visible)))
         .with_offline_replicas(lookup::offline_replicas(image, state))
 }
 

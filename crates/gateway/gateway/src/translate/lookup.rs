@@ -90,12 +90,20 @@ pub fn leader(
     (id.into(), code)
 }
 
+/// Returns whether a replica is in the ISR as clients see it. The metadata keeps the last member of an
+/// ISR even if it is down. Kafka moves it to the eligible leader replicas (KIP-966), and consoles take
+/// a partition whose replicas are all in sync for healthy.
+pub fn is_in_sync(image: &Image, state: &PartitionRecord, broker: BrokerId) -> bool {
+    state.isr().contains(&broker) && (state.leader().is_some() || !is_offline(image, state, broker))
+}
+
+fn is_offline(image: &Image, state: &PartitionRecord, broker: BrokerId) -> bool {
+    image.is_replica_offline(broker) || state.is_offline_on(broker)
+}
+
 pub fn offline_replicas(image: &Image, state: &PartitionRecord) -> Vec<messages::BrokerId> {
     let replicas = state.replicas().iter();
-    wire_ids(
-        replicas
-            .filter(|broker| image.is_replica_offline(**broker) || state.is_offline_on(**broker)),
-    )
+    wire_ids(replicas.filter(|broker| is_offline(image, state, **broker)))
 }
 
 /// Converts broker ids to the type used in Kafka messages.
