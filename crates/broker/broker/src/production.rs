@@ -106,6 +106,11 @@ impl Broker {
         self.parts.handle()
     }
 
+    /// Returns whether another broker can take over from this one, so that its clients can move.
+    pub fn has_successor(&self) -> bool {
+        self.parts.has_successor()
+    }
+
     /// Moves this broker's leaderships to other brokers while it keeps serving.
     ///
     /// Returns immediately if no other broker can take over, after a few seconds if there is no

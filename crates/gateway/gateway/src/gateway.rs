@@ -7,7 +7,7 @@ mod socket;
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use ottla_broker::{BrokerHandle, Clock};
@@ -16,6 +16,7 @@ use ottla_coordinator_runtime::{
 };
 use ottla_security::{ListenerSecurity, Principal, Stream};
 use ottla_tasks::{Task, TaskGroup};
+use ottla_wire::CLIENT_SOFTWARE_NAME;
 
 use crate::{
     GatewayConfig,
@@ -34,6 +35,10 @@ use crate::{
 
 use acceptor::Acceptor;
 pub use controller::ControllerGateway;
+
+/// About as long as Kafka 4.3.1 goes on serving after a controlled shutdown.
+const LINGER_MAX: Duration = Duration::from_secs(2);
+const LINGER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A bound socket on which the gateway accepts Kafka clients.
 #[derive(Debug)]
@@ -175,6 +180,22 @@ impl Gateway {
 
     pub fn shares(&self) -> ShareHandle {
         self.shared.role.parts().shares.clone()
+    }
+
+    /// Goes on serving for up to two seconds, while clients of other libraries than ours are connected.
+    ///
+    /// Call this after the leaderships have moved. A client then gets NOT_LEADER_OR_FOLLOWER or
+    /// NOT_COORDINATOR, and asks this same broker where to go. If the connection were closed instead,
+    /// kafka-ts 1.5.0 would lose its membership, and the stream of @platformatic/kafka 2.12.1 would end.
+    pub async fn linger(&self, limit: Duration) {
+        let deadline = Instant::now() + limit.min(LINGER_MAX);
+        let has_clients = || {
+            let mut connections = self.shared.clients.all().into_iter();
+            connections.any(|it| it.client.software()[0] != CLIENT_SOFTWARE_NAME)
+        };
+        while Instant::now() < deadline && has_clients() {
+            tokio::time::sleep(LINGER_POLL_INTERVAL).await;
+        }
     }
 
     /// Stops accepting, waits up to the drain timeout for in-flight requests, and closes all

@@ -31,6 +31,13 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(500);
 const FENCE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl Parts {
+    pub(crate) fn has_successor(&self) -> bool {
+        let controller_client = &self.shared.controller_client;
+        let image = controller_client.metadata().load();
+        controller_client.session().borrow().unfenced
+            && can_hand_over(&image, self.shared.config.broker_id)
+    }
+
     /// Requests a controlled shutdown and waits until the controller has moved the leaderships.
     pub(crate) async fn hand_over(&self) {
         self.advance_state(BrokerState::PendingControlledShutdown);
@@ -39,9 +46,7 @@ impl Parts {
         let controller_client = &self.shared.controller_client;
         let broker_id = config.broker_id;
         let mut session = controller_client.session();
-        if !session.borrow().unfenced
-            || !can_hand_over(&controller_client.metadata().load(), broker_id)
-        {
+        if !self.has_successor() {
             info!("skipping controlled shutdown: no other broker can take over");
             return;
         }
