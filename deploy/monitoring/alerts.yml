@@ -180,6 +180,15 @@ groups:
           summary: "{{ $labels.consumergroup }} has lost all members and is {{ $value | humanizeDuration }} behind."
           runbook: docs/operations/runbook.md#ottlaconsumergroupstopped
 
+      # The cause is left out of the comparison, so that a change of the cause does not restart the wait.
+      - alert: OttlaConsumerGroupStuck
+        expr: max by (kafka_cluster, consumergroup) (max_over_time(ottla_consumergroup_diagnosis{status="stuck"}[1m])) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} is stuck. `ottla group describe` says why."
+          runbook: docs/operations/runbook.md#ottlaconsumergroupstuck
+
       - alert: OttlaConsumerLag
         expr: max by (kafka_cluster, consumergroup) (max_over_time(ottla_consumergroup_lag_seconds[1m])) > 300
         for: 5m

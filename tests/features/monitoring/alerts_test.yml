@@ -41,6 +41,10 @@ tests:
         values: 0+0x60 1+0x60
       - series: ottla_tls_certificate_expiry_timestamp_seconds{kafka_cluster="a"}
         values: 1213500+0x120
+      - series: ottla_consumergroup_diagnosis{kafka_cluster="a", consumergroup="g", status="warning", cause="idle-members"}
+        values: 1+0x60
+      - series: ottla_consumergroup_diagnosis{kafka_cluster="a", consumergroup="g", status="stuck", cause="crash-loop"}
+        values: _x61 1+0x60
       - series: process_open_fds{kafka_cluster="a"}
         values: 60+0x60 91+0x60
       - series: process_max_fds{kafka_cluster="a"}
@@ -76,6 +80,7 @@ tests:
           - {labels: '{alertname="OttlaMirrorProblem"}', value: 1}
           - {labels: '{alertname="OttlaMirrorLagging"}', value: 1}
           - {labels: '{alertname="OttlaClockSkew"}', value: 1}
+          - {labels: '{alertname="OttlaConsumerGroupStuck"}', value: 1}
           - {labels: '{alertname="OttlaSlowProduce"}', value: 1}
           - {labels: '{alertname="OttlaLongTransaction"}', value: 1}
           - {labels: '{alertname="OttlaCompactionFailing"}', value: 1}

@@ -27,6 +27,7 @@ mod error;
 mod generation;
 mod group;
 mod group_state;
+mod member_state;
 mod membership;
 mod memory;
 mod notice;
@@ -50,6 +51,7 @@ pub use effect::{CoordinatorError, Effect, Now, PersistToken, ReplyToken};
 pub use error::GroupError;
 pub use generation::GenerationId;
 pub use group_state::{ClassicState, MembershipState};
+pub use member_state::{MemberState, TopicIds};
 pub use membership::{
     Assigned, ClassicProfile, Header, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberHeartbeat,
     MemberSettings, Membership, Pattern, Profile, Role, STATIC_LEAVE_EPOCH, Subscription,

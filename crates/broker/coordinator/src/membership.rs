@@ -14,6 +14,7 @@
 mod admit;
 mod classic;
 mod commit;
+mod describe;
 mod heartbeat;
 mod member;
 mod memory;

@@ -71,6 +71,16 @@ pub(crate) fn decode_assignment(assignor: &str, assignment: &[u8]) -> Option<Par
     (!needs_user_data).then_some(partitions)
 }
 
+/// Returns the partitions of an assignment, whatever its user data, or `None` if it cannot be parsed.
+pub(crate) fn assigned_partitions(assignment: &[u8]) -> Option<Partitions> {
+    if assignment.is_empty() {
+        return Some(Partitions::new());
+    }
+    let mut reader = Reader::new(assignment, false);
+    version(&mut reader)?;
+    partitions(&mut reader)
+}
+
 /// Encodes an assignment in the version of the member's subscription. Versions 0 to 3 have the same
 /// layout.
 pub(crate) fn encode_assignment(subscription: &[u8], partitions: &Partitions) -> Option<Bytes> {

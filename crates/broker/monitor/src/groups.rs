@@ -6,13 +6,16 @@ use std::{
 };
 
 use ottla_budget::{Ledger, Tenant};
-use ottla_coordinator::{CommittedGroup, Coordinator};
+use ottla_coordinator::{CommittedGroup, Coordinator, MemberState};
 use ottla_coordinator_runtime::groups::{GroupError, GroupsHandle};
 use ottla_metadata::Image;
 use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag};
 use ottla_types::{BrokerId, Offset, PartitionId, PartitionIndex, Reported};
 
-use crate::protocol::{Backlog, Position};
+use crate::{
+    diagnosis::{Group, Partition},
+    protocol::{Backlog, Position},
+};
 
 /// The number of samples kept per group.
 const HISTORY_MAX: usize = 90;
@@ -26,17 +29,31 @@ const SUBSCRIPTION_BYTES_MAX: usize = 2 << 20;
 /// Maximum bytes of one group's subscriptions that a measurement parses.
 const GROUP_SUBSCRIPTION_BYTES_MAX: usize = 256 << 10;
 
+/// Maximum bytes of members and assignments that one measurement copies on the coordinator's task,
+/// shared among the groups' owners. The diagnosis of a group that does not fit is unknown.
+const MEMBER_BYTES_MAX: usize = 4 << 20;
+
 pub(crate) type Groups = BTreeMap<String, GroupLag>;
 
-/// Reads the committed offsets of the local groups in `ids`, or of all local groups. The lag in the
-/// result is not filled in yet.
+/// The local groups as the coordinator has them. Both maps have the same keys.
+#[derive(Default)]
+pub(crate) struct Scanned {
+    /// The lag is not filled in yet.
+    pub(crate) lags: Groups,
+    pub(crate) states: BTreeMap<String, Group>,
+}
+
+/// Reads the committed offsets and the members of the local groups in `ids`, or of all local groups.
+/// A group without members is taken to read its `former_topics`, although it has no offsets for them.
 pub(crate) async fn read_committed(
     coordinator: &GroupsHandle,
     image: Arc<Image>,
     ids: Option<BTreeSet<String>>,
-) -> Result<Groups, GroupError> {
+    mut former_topics: BTreeMap<String, Vec<Arc<str>>>,
+) -> Result<Scanned, GroupError> {
     let scanned = Arc::clone(&image);
     let mut parsed = Ledger::new("subscription_bytes", SUBSCRIPTION_BYTES_MAX);
+    let mut copied = Ledger::new("member_bytes", MEMBER_BYTES_MAX);
     let scan = coordinator.scan(move |coordinator| {
         let image = &scanned;
         let mut groups = Vec::new();
@@ -54,8 +71,10 @@ pub(crate) async fn read_committed(
             let is_parsed = subscribed.is_some();
             // List subscribed topics even if they do not exist. Subscribing needs no ACL on the
             // topic, so omitting them would let a member find out which topics exist.
-            let subscribed = subscribed.into_iter().flatten();
-            let mut topics: BTreeSet<Arc<str>> = subscribed.map(Arc::from).collect();
+            let mut topics = subscribed.clone().unwrap_or_default();
+            if listing.members == 0 {
+                topics.extend(former_topics.remove(&listing.group_id).unwrap_or_default());
+            }
             topics.extend(committed.map(|rows| Arc::clone(&rows[0].topic)));
             let group = GroupLag {
                 kind: Reported::Known(listing.group_type),
@@ -69,20 +88,45 @@ pub(crate) async fn read_committed(
             // A group without a protocol only stores offsets, and may read just some partitions of
             // a topic. So its partitions without a commit do not count as lag.
             let reads_whole_topics = !listing.protocol_type.is_empty();
-            let owner = coordinator.owner(&listing.group_id).clone();
-            groups.push((listing.group_id, owner, group, reads_whole_topics));
+            let shares = stored.into_iter().flat_map(|stored| &stored.shares);
+            let untouched = shares.filter(|(_, state)| state.version == 0);
+            let state = Group {
+                kind: listing.group_type,
+                state: listing.state,
+                owner: coordinator.owner(&listing.group_id).clone(),
+                members: members(coordinator, &listing.group_id, image, &mut copied),
+                subscribed,
+                untouched: untouched.map(|(id, _)| *id).collect(),
+            };
+            groups.push((listing.group_id, state, group, reads_whole_topics));
         }
         groups
     });
-    let mut groups = Groups::new();
+    let mut scanned = Scanned::default();
     let mut listed = Ledger::new("uncommitted_partitions", UNCOMMITTED_MAX);
-    for (id, owner, mut group, reads_whole_topics) in scan.await? {
+    for (id, mut state, mut group, reads_whole_topics) in scan.await? {
         if reads_whole_topics {
-            add_uncommitted(&mut group, &image, &owner, &mut listed);
+            add_uncommitted(&mut group, &image, &state.owner, &mut listed);
         }
-        groups.insert(id, group);
+        state.members.take_if(|_| group.unknown_partitions > 0);
+        scanned.states.insert(id.clone(), state);
+        scanned.lags.insert(id, group);
     }
-    Ok(groups)
+    Ok(scanned)
+}
+
+/// Copies a group's members, unless they exceed its owner's share of `copied`.
+fn members(
+    coordinator: &Coordinator,
+    id: &str,
+    image: &Image,
+    copied: &mut Ledger,
+) -> Option<Vec<MemberState>> {
+    let owner = coordinator.owner(id);
+    let bytes = coordinator.member_state_bytes(id);
+    copied.check(owner, bytes).ok()?;
+    copied.charge(owner, bytes);
+    Some(coordinator.member_states(id, &|name| image.topic_ids.get(name).copied()))
 }
 
 /// Parses a group's subscriptions, unless they exceed its limit or its owner's share of `parsed`.
@@ -90,14 +134,20 @@ fn subscribed_topics(
     coordinator: &Coordinator,
     id: &str,
     parsed: &mut Ledger,
-) -> Option<BTreeSet<String>> {
+) -> Option<BTreeSet<Arc<str>>> {
     let owner = coordinator.owner(id);
     let bytes = coordinator.subscription_bytes(id);
     if bytes > GROUP_SUBSCRIPTION_BYTES_MAX || !parsed.admits(owner, bytes) {
         return None;
     }
     parsed.charge(owner, bytes);
-    Some(coordinator.subscribed_topics(id))
+    Some(
+        coordinator
+            .subscribed_topics(id)
+            .into_iter()
+            .map(Arc::from)
+            .collect(),
+    )
 }
 
 /// Adds the partitions of a group's topics that have no committed offset.
@@ -219,6 +269,32 @@ pub(crate) fn set_lag(
     }
 }
 
+/// Returns the partitions that count for a group's diagnosis. While the group has members, those are
+/// only the subscribed ones, because it keeps the offsets of topics that it no longer reads.
+pub(crate) fn diagnosed_partitions(
+    group: &GroupLag,
+    state: &Group,
+    image: &Image,
+    backlogs: &BTreeMap<Position, Backlog>,
+) -> Vec<Partition> {
+    let subscribed = state.subscribed.as_ref().filter(|_| group.members > 0);
+    let rows = group.partitions.iter();
+    let rows = rows.filter(|row| subscribed.is_none_or(|topics| topics.contains(&row.topic)));
+    let partition = |row: &PartitionLag| {
+        let position = position(row, image)?;
+        let record = image.partition(position.0)?;
+        Some(Partition {
+            id: position.0,
+            topic: Arc::clone(&row.topic),
+            committed: row.committed,
+            backlog: backlogs.get(&position).copied(),
+            has_leader: record.leader().is_some(),
+            leader_epoch: record.leader_epoch(),
+        })
+    };
+    rows.filter_map(partition).collect()
+}
+
 /// Sets a group's history to `earlier` plus its current lag. The current lag is skipped if it is
 /// unknown for any partition with a committed offset.
 pub(crate) fn extend_history(group: &mut GroupLag, mut earlier: Vec<LagSample>, time_ms: i64) {
@@ -262,7 +338,10 @@ mod tests {
     fn a_missing_or_future_timestamp_gives_a_lag_of_zero_seconds() {
         let ages = [-1, i64::MIN, 500, 2_001, i64::MAX].map(|timestamp| {
             let backlog = Backlog {
+                log_start_offset: Offset::ZERO,
+                last_stable_offset: Offset::saturating(9),
                 high_watermark: Offset::saturating(9),
+                log_end_offset: Offset::saturating(9),
                 timestamp: Some(timestamp),
             };
             lag(4, &backlog, 2_000).seconds

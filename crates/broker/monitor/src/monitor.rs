@@ -1,6 +1,7 @@
 //! One broker's monitor: its samples, and its responses to queries.
 
 mod cluster;
+mod diagnoses;
 mod sampler;
 
 use std::{
@@ -24,15 +25,18 @@ use ottla_coordinator_runtime::{
     PeerStreams, ServeEncoded,
     groups::{GroupError, GroupsHandle},
 };
-use ottla_rpc::peer::call::Body;
-use ottla_stats::{GroupLag, TopicStats};
+use ottla_metadata::Image;
+use ottla_rpc::{monitor::Connections, peer::call::Body};
+use ottla_stats::{GroupLag, Rates, TopicStats};
 use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
+    activity::ActivityLog,
     clock::wall_ms,
+    diagnosis::History,
     groups::{self, Groups},
     positions::Positions,
-    protocol::{Offsets, Query, QueryError, Report},
+    protocol::{Backlog, Offsets, Position, Query, QueryError, Report, connections},
     traffic::{Meter, Throughput},
 };
 
@@ -48,27 +52,43 @@ pub struct Monitor {
     coordinator: GroupsHandle,
     peers: Arc<PeerStreams>,
     runtime: Handle,
+    /// The time between periodic measurements.
+    interval: Duration,
     state: Arc<State>,
 }
 
 #[derive(Default)]
 struct State {
     positions: Positions,
+    activity: Arc<ActivityLog>,
     groups: Mutex<Groups>,
+    histories: Mutex<BTreeMap<String, History>>,
     topics: Mutex<BTreeMap<Arc<str>, Meter>>,
     throughput: Mutex<Throughput>,
 }
 
 impl Monitor {
-    /// Creates a monitor that serves other brokers on `runtime`, away from client traffic.
-    pub fn new(broker: BrokerHandle, coordinator: GroupsHandle, runtime: Handle) -> Monitor {
+    /// Creates a monitor that serves other brokers on `runtime`, away from client traffic, and that
+    /// samples topics and groups every `interval`.
+    pub fn new(
+        broker: BrokerHandle,
+        coordinator: GroupsHandle,
+        runtime: Handle,
+        interval: Duration,
+    ) -> Monitor {
         Monitor {
             peers: Arc::new(PeerStreams::new(broker.clone())),
             broker,
             coordinator,
             runtime,
+            interval,
             state: Arc::default(),
         }
+    }
+
+    /// Returns the log in which the gateway must record what its clients do.
+    pub fn activity(&self) -> Arc<ActivityLog> {
+        Arc::clone(&self.state.activity)
     }
 
     /// Returns the function that serves the queries of other brokers.
@@ -96,6 +116,15 @@ impl Monitor {
             watermarks: self.watermarks().into_iter().collect(),
             groups: self.sampled_groups(true).into_iter().collect(),
         }
+    }
+
+    /// Returns the traffic of each topic on this broker, averaged over about 15 minutes.
+    pub fn average_rates(&self) -> BTreeMap<Arc<str>, Rates> {
+        let meters = self.state.topics.lock();
+        meters
+            .iter()
+            .map(|(name, meter)| (Arc::clone(name), meter.average))
+            .collect()
     }
 
     /// Queries a broker, which may be this one. The future is boxed because a response to one query
@@ -160,16 +189,45 @@ impl Monitor {
                 report.watermarks = self.watermarks();
                 report.groups = self.sampled_groups(true);
             }
+            Query::Clients(filter) => {
+                report.connections = Some(Connections {
+                    connections: state.activity.select(|connection| {
+                        filter
+                            .matches(connection)
+                            .then(|| connections::encode(connection))
+                    }),
+                    now: state.activity.now().0,
+                });
+            }
         }
         Ok(report)
     }
 
-    /// Measures the local groups in `ids`, or all. High watermarks are read after the committed
-    /// offsets, so lag is never understated.
+    /// Measures and diagnoses the local groups in `ids`, or all. High watermarks are read after the
+    /// committed offsets, so lag is never understated.
     async fn measure(&self, ids: Option<BTreeSet<String>>) -> Result<Groups, GroupError> {
         let image = self.broker.image();
-        let mut groups = groups::read_committed(&self.coordinator, Arc::clone(&image), ids).await?;
-        let by_leader = groups::positions_by_leader(&groups, &image);
+        let is_periodic = ids.is_none();
+        let former_topics = self.former_topics();
+        let scan =
+            groups::read_committed(&self.coordinator, Arc::clone(&image), ids, former_topics);
+        let mut scanned = scan.await?;
+        let (backlogs, observed) = tokio::join!(
+            self.backlogs(&scanned.lags, &image),
+            self.observe_groups(&scanned.states, is_periodic)
+        );
+        groups::set_lag(&mut scanned.lags, &image, &backlogs, wall_ms());
+        self.diagnose(&mut scanned, &image, &backlogs, &observed);
+        if is_periodic {
+            let mut histories = self.state.histories.lock();
+            histories.retain(|id, _| scanned.lags.contains_key(id));
+        }
+        Ok(scanned.lags)
+    }
+
+    /// Asks the leaders for the backlog behind each committed offset.
+    async fn backlogs(&self, groups: &Groups, image: &Image) -> BTreeMap<Position, Backlog> {
+        let by_leader = groups::positions_by_leader(groups, image);
         let mut queries = Vec::new();
         for (leader, positions) in &by_leader {
             let query = Query::Backlogs(positions.iter().copied().collect());
@@ -185,8 +243,7 @@ impl Monitor {
                     .zip(report.unwrap_or_default().backlogs)
             })
             .filter_map(|(position, backlog)| Some((position, backlog?)));
-        groups::set_lag(&mut groups, &image, &backlogs.collect(), wall_ms());
-        Ok(groups)
+        backlogs.collect()
     }
 
     fn watermarks(&self) -> Vec<(PartitionId, (Offset, Offset))> {
@@ -219,6 +276,7 @@ impl Monitor {
                 Vec::new()
             },
             history: Vec::new(),
+            diagnosis: group.diagnosis.clone(),
             ..*group
         };
         local.map(|(id, group)| (id.clone(), copy(group))).collect()

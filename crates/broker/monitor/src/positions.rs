@@ -17,9 +17,16 @@ use crate::protocol::{Backlog, Position};
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const LOOKUPS_PER_JOB: usize = 16;
 
-/// The backlog of recently queried positions, each with the time of its last use.
+/// The timestamps of recently queried positions.
 #[derive(Default)]
-pub(crate) struct Positions(Mutex<BTreeMap<Position, (Backlog, Instant)>>);
+pub(crate) struct Positions(Mutex<BTreeMap<Position, Cached>>);
+
+struct Cached {
+    /// The timestamp of the first batch with records below `high_watermark`, if there is one.
+    timestamp: Option<i64>,
+    high_watermark: Offset,
+    used_at: Instant,
+}
 
 impl Positions {
     /// Returns the backlog of each position that this broker leads and can read in time.
@@ -33,20 +40,21 @@ impl Positions {
             let replica = broker
                 .replica_gauges(id)
                 .filter(|replica| replica.is_leader)?;
-            Some((
-                (id, offset.max(replica.log_start_offset)),
-                replica.high_watermark,
-            ))
+            let bounds = Backlog {
+                log_start_offset: replica.log_start_offset,
+                last_stable_offset: replica.last_stable_offset,
+                high_watermark: replica.high_watermark,
+                log_end_offset: replica.log_end_offset,
+                timestamp: None,
+            };
+            Some(((id, offset.max(replica.log_start_offset)), bounds))
         };
         let located: Vec<_> = positions.iter().map(locate).collect();
-        let is_missing = |&(position, high_watermark): &(Position, Offset)| {
-            self.get(position, high_watermark, now).is_none()
-        };
         let missing: Vec<_> = located
             .iter()
             .flatten()
-            .copied()
-            .filter(is_missing)
+            .filter(|(position, bounds)| self.get(*position, *bounds, now).is_none())
+            .map(|(position, bounds)| (*position, bounds.high_watermark))
             .collect();
         for job in missing.chunks(LOOKUPS_PER_JOB) {
             let ends: BTreeMap<Position, Offset> = job.iter().copied().collect();
@@ -55,44 +63,42 @@ impl Positions {
                 break;
             };
             for (position, timestamp) in found {
-                let backlog = Backlog {
-                    high_watermark: ends[&position],
+                let cached = Cached {
                     timestamp,
+                    high_watermark: ends[&position],
+                    used_at: now,
                 };
-                self.0.lock().insert(position, (backlog, now));
+                self.0.lock().insert(position, cached);
             }
         }
         located
             .into_iter()
-            .map(|range| {
-                range.and_then(|(position, high_watermark)| self.get(position, high_watermark, now))
-            })
+            .map(|range| range.and_then(|(position, bounds)| self.get(position, bounds, now)))
             .collect()
     }
 
     /// Forgets the positions that nobody has queried for `age`.
     pub(crate) fn expire(&self, age: Duration) {
         let now = Instant::now();
-        self.0.lock().retain(|_, (_, used)| now - *used < age);
+        self.0.lock().retain(|_, cached| now - cached.used_at < age);
     }
 
-    /// Returns the backlog from a position to a high watermark, or `None` if its timestamp is not
-    /// cached and must be read.
-    fn get(&self, position: Position, high_watermark: Offset, now: Instant) -> Option<Backlog> {
-        let mut timestamp = None;
-        if position.1 < high_watermark {
-            let mut cache = self.0.lock();
-            let (cached, used) = cache.get_mut(&position)?;
-            // A backlog of only transaction markers may have gained records since.
-            if cached.timestamp.is_none() && cached.high_watermark < high_watermark {
-                return None;
-            }
-            timestamp = cached.timestamp;
-            *used = now;
+    /// Adds the timestamp at a position to the `bounds` of its log. Returns `None` if the timestamp
+    /// is not cached and must be read.
+    fn get(&self, position: Position, bounds: Backlog, now: Instant) -> Option<Backlog> {
+        if position.1 >= bounds.high_watermark {
+            return Some(bounds);
         }
+        let mut cache = self.0.lock();
+        let cached = cache.get_mut(&position)?;
+        // A backlog of only transaction markers may have gained records since.
+        if cached.timestamp.is_none() && cached.high_watermark < bounds.high_watermark {
+            return None;
+        }
+        cached.used_at = now;
         Some(Backlog {
-            high_watermark,
-            timestamp,
+            timestamp: cached.timestamp,
+            ..bounds
         })
     }
 }

@@ -1,5 +1,7 @@
 //! The queries and reports that brokers exchange, and their messages in `proto/monitor.proto`.
 
+pub(crate) mod connections;
+
 use std::{collections::BTreeMap, error::Error};
 
 use bytes::Bytes;
@@ -9,8 +11,12 @@ use ottla_rpc::{
     convert::{Malformed, partition_id, uuid_bytes},
     monitor::{self as proto, query::Kind},
 };
-use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag, Rates, TopicStats};
+use ottla_stats::{
+    Diagnosis, GroupLag, Lag, LagSample, PartitionLag, Rates, RecordLocation, TopicStats,
+};
 use ottla_types::{Offset, PartitionId, Reported};
+
+use self::connections::ClientFilter;
 
 /// The `committed` field of a partition without a commit, as in OffsetFetch.
 const NO_OFFSET: i64 = -1;
@@ -35,6 +41,8 @@ pub(crate) enum Query {
     GroupDetails(Vec<String>),
     /// The watermarks, and the last sample of every group with partitions.
     Offsets,
+    /// The records of some clients' connections.
+    Clients(ClientFilter),
 }
 
 /// The response to a [`Query`]. Only the requested fields are filled.
@@ -46,12 +54,17 @@ pub(crate) struct Report {
     pub(crate) topics: Vec<(String, TopicStats)>,
     pub(crate) groups: Vec<(String, GroupLag)>,
     pub(crate) watermarks: Vec<(PartitionId, (Offset, Offset))>,
+    /// Still encoded, because their times are converted when they are decoded.
+    pub(crate) connections: Option<proto::Connections>,
 }
 
 /// The records from a position to the end of its partition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Backlog {
+    pub(crate) log_start_offset: Offset,
+    pub(crate) last_stable_offset: Offset,
     pub(crate) high_watermark: Offset,
+    pub(crate) log_end_offset: Offset,
     /// The timestamp of the first batch with records, or `None` if there is none.
     pub(crate) timestamp: Option<i64>,
 }
@@ -80,6 +93,7 @@ impl Query {
             Query::Groups => Kind::Groups(proto::Everything {}),
             Query::GroupDetails(names) => Kind::GroupDetails(proto::Names { names }),
             Query::Offsets => Kind::Offsets(proto::Everything {}),
+            Query::Clients(filter) => Kind::Clients(filter.encode()),
         });
         proto::Query { kind }.encode_to_vec().into()
     }
@@ -103,6 +117,7 @@ impl Query {
             Kind::Groups(_) => Query::Groups,
             Kind::GroupDetails(groups) => Query::GroupDetails(groups.names),
             Kind::Offsets(_) => Query::Offsets,
+            Kind::Clients(filter) => Query::Clients(ClientFilter::decode(filter)),
         })
     }
 }
@@ -119,6 +134,9 @@ impl Report {
             backlogs: map(self.backlogs, |backlog| proto::Backlog {
                 high_watermark: backlog.map(|known| known.high_watermark.get()),
                 timestamp: backlog.and_then(|known| known.timestamp),
+                log_start_offset: backlog.map(|known| known.log_start_offset.get()),
+                last_stable_offset: backlog.map(|known| known.last_stable_offset.get()),
+                log_end_offset: backlog.map(|known| known.log_end_offset.get()),
             }),
             throughput: map(self.throughput, |(time_ms, sample)| proto::Throughput {
                 time_ms,
@@ -137,6 +155,7 @@ impl Report {
                 log_start_offset: start.get(),
                 high_watermark: end.get(),
             }),
+            connections: self.connections,
         };
         report.encode_to_vec().into()
     }
@@ -160,8 +179,14 @@ impl Report {
         });
         Ok(Report {
             backlogs: map(report.backlogs, |backlog| {
+                // For an older broker, assume bounds from which the diagnosis concludes nothing.
                 backlog.high_watermark.map(|offset| Backlog {
+                    log_start_offset: Offset::saturating(backlog.log_start_offset.unwrap_or(0)),
+                    last_stable_offset: Offset::saturating(
+                        backlog.last_stable_offset.unwrap_or(offset),
+                    ),
                     high_watermark: Offset::saturating(offset),
+                    log_end_offset: Offset::saturating(backlog.log_end_offset.unwrap_or(i64::MAX)),
                     timestamp: backlog.timestamp,
                 })
             }),
@@ -178,6 +203,7 @@ impl Report {
             }),
             groups: map(report.groups, decode_group),
             watermarks: watermarks.collect::<Result<_, _>>()?,
+            connections: report.connections,
         })
     }
 }
@@ -206,6 +232,39 @@ fn encode_group((id, group): (String, GroupLag)) -> proto::Group {
             time_ms: sample.time_ms,
             lag: Some(lag(sample.lag)),
         }),
+        diagnosis: Some(encode_diagnosis(group.diagnosis)),
+    }
+}
+
+fn encode_diagnosis(diagnosis: Diagnosis) -> proto::Diagnosis {
+    proto::Diagnosis {
+        status: diagnosis.status.to_string(),
+        cause: diagnosis.cause.map(|cause| cause.to_string()),
+        summary: diagnosis.summary,
+        advice: diagnosis.advice,
+        records: map(diagnosis.records, |record| proto::RecordLocation {
+            topic: record.topic.as_ref().into(),
+            partition: record.partition,
+            offset: record.offset,
+        }),
+        other_topics: map(diagnosis.other_topics, |topic| topic.as_ref().into()),
+        denied_principal: diagnosis.denied_principal,
+    }
+}
+
+fn decode_diagnosis(diagnosis: proto::Diagnosis) -> Diagnosis {
+    Diagnosis {
+        status: Reported::from_name(&diagnosis.status),
+        cause: diagnosis.cause.as_deref().map(Reported::from_name),
+        summary: diagnosis.summary,
+        advice: diagnosis.advice,
+        records: map(diagnosis.records, |record| RecordLocation {
+            topic: record.topic.into(),
+            partition: record.partition,
+            offset: record.offset,
+        }),
+        other_topics: map(diagnosis.other_topics, Into::into),
+        denied_principal: diagnosis.denied_principal,
     }
 }
 
@@ -233,6 +292,7 @@ fn decode_group(mut group: proto::Group) -> (String, GroupLag) {
             time_ms: sample.time_ms,
             lag: lag(sample.lag.unwrap_or_default()),
         }),
+        diagnosis: group.diagnosis.map(decode_diagnosis).unwrap_or_default(),
     };
     (group.id, decoded)
 }
@@ -256,6 +316,10 @@ mod tests {
             Query::Groups,
             Query::GroupDetails(vec!["g".into()]),
             Query::Offsets,
+            Query::Clients(ClientFilter {
+                groups: ["g".into()].into(),
+                clients: [("User:a".into(), "app".into())].into(),
+            }),
         ] {
             assert_eq!(Query::decode(query.clone().encode()).unwrap(), query);
         }
@@ -277,7 +341,10 @@ mod tests {
             lag: known.then(Lag::default),
         };
         let backlog = |timestamp| Backlog {
+            log_start_offset: Offset::saturating(1),
+            last_stable_offset: Offset::saturating(2),
             high_watermark: Offset::saturating(0),
+            log_end_offset: Offset::saturating(3),
             timestamp,
         };
         let group = GroupLag {
@@ -289,6 +356,18 @@ mod tests {
             unknown_partitions: 9,
             partitions: vec![partition(true), partition(false)],
             history: vec![LagSample { time_ms: 10, lag }],
+            diagnosis: Diagnosis {
+                cause: Some(Reported::from_name("crash-loop")),
+                advice: "advice".into(),
+                records: vec![RecordLocation {
+                    topic: "t".into(),
+                    partition: 1,
+                    offset: 2,
+                }],
+                other_topics: vec!["u".into()],
+                denied_principal: Some("User:a".into()),
+                ..Diagnosis::default()
+            },
         };
         let topic = TopicStats {
             records: 11,
@@ -301,6 +380,7 @@ mod tests {
             topics: vec![("t".into(), topic)],
             groups: vec![("g".into(), group)],
             watermarks: vec![(id, (Offset::saturating(14), Offset::saturating(15)))],
+            connections: None,
         };
         assert_eq!(Report::decode(report.clone().encode()).unwrap(), report);
     }

@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use ottla_stats::{Rates, ThroughputSample};
 use ottla_types::BrokerId;
 
+/// The time constant of a meter's average. A younger meter has the plain mean of its rates.
+const AVERAGE_TIME: Duration = Duration::from_secs(15 * 60);
 /// How long throughput samples are kept.
 const HISTORY_MS: i64 = 15 * 60 * 1000;
 /// A throughput sample is included in the totals only once it is this old. By then every broker
@@ -17,6 +19,9 @@ const SETTLED_MS: i64 = 500;
 pub(crate) struct Meter {
     counts: [u64; 4],
     pub(crate) rates: Rates,
+    /// The exponentially weighted average of `rates`, as in Kafka's `FifteenMinuteRate`.
+    pub(crate) average: Rates,
+    age: Duration,
 }
 
 impl Meter {
@@ -26,6 +31,10 @@ impl Meter {
             let increase = counts[index].checked_sub(self.counts[index]);
             increase.unwrap_or(counts[index]) as f64 / elapsed.as_secs_f64().max(0.001)
         });
+        let age = self.age + elapsed;
+        let weight =
+            (elapsed.as_secs_f64() / age.min(AVERAGE_TIME).as_secs_f64().max(0.001)).min(1.0);
+        let mix = |average: f64, rate: f64| average + weight * (rate - average);
         Meter {
             counts,
             rates: Rates {
@@ -34,6 +43,13 @@ impl Meter {
                 bytes_out,
                 follower_bytes_out,
             },
+            average: Rates {
+                records_in: mix(self.average.records_in, records_in),
+                bytes_in: mix(self.average.bytes_in, bytes_in),
+                bytes_out: mix(self.average.bytes_out, bytes_out),
+                follower_bytes_out: mix(self.average.follower_bytes_out, follower_bytes_out),
+            },
+            age,
         }
     }
 }

@@ -11,6 +11,7 @@ mod cluster;
 mod configs;
 mod consumer_groups;
 mod copying;
+mod diagnoses;
 mod events;
 mod features;
 mod groups;

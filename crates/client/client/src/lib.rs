@@ -69,9 +69,9 @@ pub use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
 pub use ottla_records::{Codec, TimestampType};
 pub use ottla_security::{ClientSecurity, HttpRequest, Properties};
 pub use ottla_types::{
-    BrokerCondition, BrokerId, DegradationKind, EventKind, GroupState, GroupType, LinkState,
-    MirrorAction, MirrorStage, MoveState, PromotionMode, Reported, ScramMechanism, Severity,
-    TopicId, TxnState,
+    BrokerCondition, BrokerId, Cause, DegradationKind, EventKind, GroupState, GroupStatus,
+    GroupType, LinkState, MirrorAction, MirrorStage, MoveState, PromotionMode, Reported,
+    ScramMechanism, Severity, TopicId, TxnState,
 };
 pub use ottla_wire::{
     Api, ErrorCode,
@@ -81,8 +81,9 @@ pub use ottla_wire::{
         DescribeScrubResponse as ScrubStatus, alter_mirror_request::SourceProperty,
         describe_balancer_response::BalancedPartition, describe_clients_response::DescribedClient,
         describe_events_response::ClusterEvent, describe_mirrors_response::DescribedMirror,
-        describe_scrub_response::DamagedReplica, list_deleted_topics_response::DeletedTopic,
-        list_strays_response::StrayPartition, restore_topic_response::RestoredOffset,
+        describe_scrub_response::DamagedReplica, diagnose_groups_response::DiagnosedGroup,
+        list_deleted_topics_response::DeletedTopic, list_strays_response::StrayPartition,
+        restore_topic_response::RestoredOffset,
         streams_group_describe_response::TopologyDescriptionNode as TopologyNode,
     },
 };

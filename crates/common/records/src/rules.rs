@@ -162,9 +162,13 @@ impl<'a> RecordValidator<'a> {
     fn check_timestamp(&self, timestamp: i64) -> Option<&'static str> {
         let (oldest, newest) = self.bounds;
         match self.rules.timestamp_type {
-            TimestampType::CreateTime => (timestamp != NO_TIMESTAMP
-                && (timestamp < oldest || timestamp > newest))
-                .then_some("timestamp is out of the topic's bounds"),
+            TimestampType::CreateTime if timestamp == NO_TIMESTAMP => None,
+            TimestampType::CreateTime if timestamp > newest => Some(
+                "the timestamp is further in the future than the topic's message.timestamp.after.max.ms",
+            ),
+            TimestampType::CreateTime => (timestamp < oldest).then_some(
+                "the timestamp is further in the past than the topic's message.timestamp.before.max.ms",
+            ),
             TimestampType::LogAppendTime => (self.header.attributes.timestamp_type()
                 == TimestampType::LogAppendTime)
                 .then_some("a producer cannot set the log append time"),

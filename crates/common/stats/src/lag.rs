@@ -4,6 +4,8 @@ use std::{iter::Sum, sync::Arc};
 
 use ottla_types::{GroupState, GroupType, Reported};
 
+use crate::diagnosis::Diagnosis;
+
 /// Consumer lag in records and in seconds. Summing lags adds the records and keeps the highest age.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Lag {
@@ -63,4 +65,28 @@ pub struct GroupLag {
     pub partitions: Vec<PartitionLag>,
     /// Up to 90 samples, oldest first. The history restarts when the coordinator moves.
     pub history: Vec<LagSample>,
+    pub diagnosis: Diagnosis,
+}
+
+impl GroupLag {
+    /// Removes the topics that a user may not describe, the totals that include them, and a
+    /// diagnosis that depends on them. The result is the same whether or not such a topic exists.
+    pub fn restrict(&mut self, principal: &str, may_describe: impl Fn(&str) -> bool) {
+        self.diagnosis
+            .restrict(&self.topics, principal, &may_describe);
+        let before = self.topics.len();
+        self.topics.retain(|topic| may_describe(topic));
+        if self.topics.len() < before {
+            let topics = &self.topics;
+            self.partitions
+                .retain(|row| topics.binary_search(&row.topic).is_ok());
+            self.lag = self.partitions.iter().filter_map(|row| row.lag).sum();
+            self.unknown_partitions = 1 + self
+                .partitions
+                .iter()
+                .filter(|row| row.lag.is_none())
+                .count();
+            self.history.clear();
+        }
+    }
 }

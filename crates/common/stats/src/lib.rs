@@ -4,11 +4,13 @@
 //! without depending on the broker. Brokers exchange them as the messages of `proto/monitor.proto`.
 
 mod counters;
+mod diagnosis;
 mod lag;
 mod source;
 mod traffic;
 
 pub use counters::{BrokerMetrics, Counter, CounterValues, TopicCounters, TopicMetrics};
+pub use diagnosis::{Diagnosis, RecordLocation};
 pub use lag::{GroupLag, Lag, LagSample, PartitionLag};
 pub use source::{ClusterStats, Gathered};
 pub use traffic::{Rates, THROUGHPUT_INTERVAL_MS, ThroughputSample, TopicStats};

@@ -8,6 +8,7 @@
 
 mod admin;
 mod causes;
+mod diagnosis;
 mod epoch;
 mod event;
 mod fencing;
@@ -29,6 +30,7 @@ pub use admin::{
     MirrorStage, MoveState, PromotionMode, SaturatedResource,
 };
 pub use causes::with_causes;
+pub use diagnosis::{Cause, GroupStatus};
 pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use event::{EventClass, EventKind, Severity};
 pub use fencing::{ConfirmationRound, LogGeneration, StreamNumber, SubscriptionId};

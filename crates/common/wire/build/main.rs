@@ -11,7 +11,10 @@ use std::{env, fs, io, path::PathBuf};
 
 use heck::ToSnakeCase;
 
-use crate::{field::Field, syntax::Struct};
+use crate::{
+    field::Field,
+    syntax::{Declaration, Struct},
+};
 
 fn main() -> io::Result<()> {
     // The two schema files need no entry: `include_str!` makes Cargo recompile this script when
@@ -55,7 +58,11 @@ fn module(structs: &[Struct]) -> String {
                     first_flexible: {flexible},
                     schema: {name}::SCHEMA,
                 }};
-                fn visit_errors(&mut self, _visit: &mut dyn FnMut(&mut i16)) {{ {errors} }}
+                #[allow(unused_variables, reason = \"not every message has errors or topics\")]
+                fn visit_errors(&mut self, _visit: &mut dyn FnMut(ErrorSite<'_>)) {{
+                    let (topic, topic_id) = (\"\", Uuid::nil());
+                    {errors}
+                }}
             }}
             {definitions}
         }}\n"
@@ -64,17 +71,36 @@ fn module(structs: &[Struct]) -> String {
 
 /// Returns the statements that visit the error codes in `value`, which is of type `of`.
 fn visit_errors(value: &str, of: &Struct, structs: &[Struct]) -> String {
+    let path = |field: &Declaration| format!("{value}.{}", field.name.to_snake_case());
+    let find = |is_wanted: &dyn Fn(&Declaration) -> bool| of.fields.iter().find(|it| is_wanted(it));
+    let text = |field: &Declaration| match field.has("nullable") {
+        true => format!("{}.as_deref().map_or(\"\", |text| text)", path(field)),
+        false => format!("&{}", path(field)),
+    };
     let statements = of.fields.iter().filter_map(|field| {
-        let path = format!("{value}.{}", field.name.to_snake_case());
-        if matches!(field.name, "ErrorCode" | "PartitionErrorCode") {
-            return Some(format!("if {path} != 0 {{ _visit(&mut {path}); }}"));
+        if let Some(prefix @ ("" | "Partition")) = field.name.strip_suffix("ErrorCode") {
+            let message = find(&|it| it.name == format!("{prefix}ErrorMessage"));
+            let message = message.map_or("\"\"".to_owned(), text);
+            let code = path(field);
+            let site =
+                format!("ErrorSite {{ code: &mut {code}, message: {message}, topic, topic_id }}");
+            return Some(format!("if {code} != 0 {{ _visit({site}); }}"));
         }
         let element = field.kind.strip_prefix("[]")?;
         let row = structs.iter().find(|row| row.head.name == element)?;
         let body = visit_errors("row", row, structs);
-        (!body.is_empty()).then(|| format!("for row in &mut {path} {{ {body} }}"))
+        (!body.is_empty()).then(|| format!("for row in &mut {} {{ {body} }}", path(field)))
     });
-    statements.collect()
+    let statements: String = statements.collect();
+    let topic = find(&|it| it.kind == "string" && it.option("as") == Some("topicName"));
+    let topic = topic.map(|it| format!("let topic: &str = {};", text(it)));
+    let topic_id = find(&|it| it.kind == "uuid" && it.name == "TopicId");
+    let topic_id = topic_id.map(|it| format!("let topic_id = {};", path(it)));
+    let scope = topic
+        .into_iter()
+        .chain(topic_id)
+        .filter(|_| !statements.is_empty());
+    scope.collect::<String>() + &statements
 }
 
 fn definition(Struct { head, fields }: &Struct) -> String {

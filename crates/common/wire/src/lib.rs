@@ -46,7 +46,7 @@ pub use fetch::{
 };
 pub use frame::{Frame, FrameError, next_frame};
 pub use header::{HeaderError, HeaderSummary, RequestHeader, take_header};
-pub use message::{DecodeError, InvalidMessage, Message, Versions, supported_versions};
+pub use message::{DecodeError, ErrorSite, InvalidMessage, Message, Versions, supported_versions};
 pub use produce::{EXPECTED_OFFSET_TAG, ProducePartition, ProduceRequest, ProduceTopic, TopicKey};
 pub use produce_encode::{ProduceRequestData, ProduceTopicData};
 pub use request::{decode_request, decoded_bytes_max, decoded_bytes_of_frame};

@@ -22,7 +22,19 @@ pub trait Message: Value + Default + Debug {
     }
 
     /// Calls `visit` with each non-zero error code, at all levels of the message.
-    fn visit_errors(&mut self, visit: &mut dyn FnMut(&mut i16));
+    fn visit_errors(&mut self, visit: &mut dyn FnMut(ErrorSite<'_>));
+}
+
+/// An error code in a message, with the fields beside and above it that explain it.
+#[derive(Debug)]
+pub struct ErrorSite<'a> {
+    pub code: &'a mut i16,
+    /// Empty if there is none.
+    pub message: &'a str,
+    /// The name of the topic that the error is about; empty if there is none.
+    pub topic: &'a str,
+    /// The id of that topic; nil if there is none.
+    pub topic_id: uuid::Uuid,
 }
 
 /// Why a message cannot be encoded in the requested version.

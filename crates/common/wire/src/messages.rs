@@ -11,7 +11,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::{
-    message::{Message, MessageSpec, Versions},
+    message::{ErrorSite, Message, MessageSpec, Versions},
     schema::{Field, Kind, Schema},
     string::StrBytes,
     value::{Decoder, Encoder, Nullable, TaggedFields, Value},

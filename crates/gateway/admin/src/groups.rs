@@ -6,6 +6,7 @@ pub(crate) mod delete_share_group_offsets;
 pub(crate) mod describe_groups;
 pub(crate) mod describe_members;
 pub(crate) mod describe_share_group_offsets;
+pub(crate) mod diagnose_groups;
 pub(crate) mod list_groups;
 mod membership;
 pub(crate) mod offset_delete;

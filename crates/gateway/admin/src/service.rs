@@ -13,6 +13,7 @@ use ottla_wire::{Api, ErrorCode};
 use crate::{
     clients::describe_clients,
     cluster::{balancer, events, health, mirrors, scrub},
+    groups::diagnose_groups,
     topics::{restore, strays, undelete},
 };
 
@@ -66,5 +67,6 @@ pub(crate) static OPERATIONS: &[Route] = operations! {
     AdoptTopics 0..=0 => balancer::adopt [Alter Cluster];
     DescribeEvents 0..=0 => events::describe [each Describe Topic | Group | Cluster];
     DescribeHealth 0..=1 => health::describe [open];
-    DescribeClients 0..=0 => describe_clients::describe [each Describe Cluster];
+    DescribeClients 0..=1 => describe_clients::describe [each Describe Cluster | Topic];
+    DiagnoseGroups 0..=0 => diagnose_groups::diagnose [each Describe Group | Topic];
 };

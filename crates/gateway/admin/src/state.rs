@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use ottla_broker::Connectors;
 use ottla_gateway::RequestContext;
 use ottla_mirror::Mirrors;
+use ottla_monitor::Monitor;
 use ottla_remote::Remote;
 use ottla_rpc::login_check::ReportCache;
 use ottla_types::{ScramMechanism, ScramUser};
@@ -27,6 +28,8 @@ pub struct Admin {
     /// Access to tiered storage and backups. `None` if no bucket is configured.
     pub remote: Option<Remote>,
     pub mirrors: Option<Mirrors>,
+    /// `None` on a controller.
+    pub monitor: Option<Monitor>,
     /// How the broker connects to other nodes.
     pub connectors: Connectors,
     pub(crate) auto_creating: Mutex<BTreeSet<String>>,
@@ -42,6 +45,7 @@ impl Admin {
             events: ottla_events::Events::default(),
             remote: None,
             mirrors: None,
+            monitor: None,
             connectors: Connectors::default(),
             auto_creating: Mutex::default(),
             login_report: ReportCache::default(),

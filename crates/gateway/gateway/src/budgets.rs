@@ -50,6 +50,8 @@ pub(crate) struct Budgets {
     offset_fetches: Budget,
     /// Admin requests in progress that can name any number of groups, transactions or configs.
     bulk_requests: Budget,
+    /// Requests for the diagnosis of groups. Each makes every broker look at all its connections.
+    diagnoses: Budget,
     /// Calls to the controller that await a response. The controller accepts 256 calls at a time
     /// from all brokers together.
     pub(crate) controller_calls: Budget,
@@ -89,6 +91,7 @@ impl Budgets {
             listings: slots("listing_slots", 1),
             offset_fetches: slots("offset_fetches", 3),
             bulk_requests: slots("bulk_requests", 3),
+            diagnoses: slots("diagnoses", 3),
             controller_calls: slots("controller_calls", 12),
             offset_lookups: slots("offset_lookups", 24),
             metadata_waits: slots("metadata_waits", 63),
@@ -109,6 +112,7 @@ impl Budgets {
             &self.listings,
             &self.offset_fetches,
             &self.bulk_requests,
+            &self.diagnoses,
             &self.controller_calls,
             &self.offset_lookups,
             &self.metadata_waits,
@@ -127,6 +131,7 @@ impl Budgets {
             Api::ListGroups | Api::ListTransactions | Api::DescribeProducers => {
                 Some(&self.listings)
             }
+            Api::DiagnoseGroups => Some(&self.diagnoses),
             Api::DeleteGroups | Api::DescribeClients => Some(&self.bulk_requests),
             _ => is_bulk_description(api).then_some(&self.bulk_requests),
         }

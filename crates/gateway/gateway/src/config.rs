@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_config::ServerConfig;
+use ottla_monitor::ActivityLog;
 use ottla_tasks::Supervisor;
 
 use crate::schema_source::SchemaSource;
@@ -26,6 +27,8 @@ pub struct GatewayConfig {
     /// The source of schemas for topics with schema validation. If `None`, such topics reject all
     /// batches.
     pub schemas: Option<Arc<dyn SchemaSource>>,
+    /// Where the requests and errors of clients are recorded.
+    pub activity: Arc<ActivityLog>,
     pub supervisor: Supervisor,
 }
 
@@ -40,6 +43,7 @@ impl GatewayConfig {
             drain_limit: Duration::from_secs(2),
             controller_wait_min: Duration::from_secs(1),
             schemas: None,
+            activity: Arc::default(),
             supervisor: Supervisor::default(),
         }
     }

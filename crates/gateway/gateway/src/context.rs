@@ -1,6 +1,7 @@
 //! The context passed to request handlers: broker handle, configuration and client identity.
 
 mod access;
+mod activity;
 mod rights;
 mod role;
 mod route;
@@ -13,7 +14,7 @@ use tokio_util::task::TaskTracker;
 use ottla_access::{Operation, ResourceType};
 use ottla_broker::{Clock, MetadataCache};
 use ottla_budget::Usage;
-use ottla_wire::{ErrorCode, Message, RequestHeader, encode_response};
+use ottla_wire::{Api, ErrorCode, Message, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
@@ -34,6 +35,7 @@ use crate::{
     translate::error_code,
 };
 
+pub(crate) use activity::RECORDED_ERRORS_MAX;
 pub(crate) use rights::{Rights, Session, guarded_call};
 pub(crate) use role::{BrokerParts, Role};
 pub(crate) use route::Routes;
@@ -71,6 +73,7 @@ impl BudgetOwner for Shared {
         all.extend(self.sessions.usage());
         all.extend(self.role.parts().shares.session_usage());
         all.push(self.clients.usage());
+        all.push(self.config.activity.usage());
         all
     }
 }
@@ -168,11 +171,17 @@ impl RequestContext {
 
     /// Mutes the connection if the client is over a quota, and returns `throttle_time_ms`.
     pub fn apply_throttle(&self) -> i32 {
-        self.throttle.as_deref().map_or(0, Throttle::finish)
+        let delay_ms = self.throttle.as_deref().map_or(0, Throttle::finish);
+        if delay_ms > 0
+            && matches!(self.header.api, Api::Fetch | Api::ShareFetch)
+            && let Some(activity) = self.activity()
+        {
+            activity.on_throttle(Duration::from_millis(delay_ms.unsigned_abs().into()));
+        }
+        delay_ms
     }
 
-    /// Encodes a response. Replaces error codes that the request's API version lacks, and counts
-    /// the request in the metrics.
+    /// Encodes a response, after adapting and recording its errors.
     pub fn respond<R: Message>(&self, mut response: R) -> Response<File> {
         let RequestHeader {
             api,
@@ -180,14 +189,7 @@ impl RequestContext {
             correlation_id,
             ..
         } = *self.header;
-        let mut errors = 0;
-        response.visit_errors(&mut |number| {
-            errors += 1;
-            if let Some(code) = ErrorCode::from_code(*number) {
-                *number = error_code::for_api(api, version, code).code();
-            }
-        });
-        self.record_metrics(errors);
+        self.review_errors(&mut response);
         match encode_response(api, version, correlation_id, &response) {
             Ok(bytes) => Response::Bytes(bytes),
             Err(error) => {
@@ -196,6 +198,24 @@ impl RequestContext {
                 Response::Close
             }
         }
+    }
+
+    /// Replaces the error codes that the request's API version lacks, and records the request and its
+    /// errors. Returns their number.
+    pub(crate) fn review_errors(&self, response: &mut impl Message) -> usize {
+        let RequestHeader { api, version, .. } = *self.header;
+        let mut errors = 0;
+        response.visit_errors(&mut |site| {
+            errors += 1;
+            if errors <= RECORDED_ERRORS_MAX {
+                self.record_error(&site);
+            }
+            if let Some(code) = ErrorCode::from_code(*site.code) {
+                *site.code = error_code::for_api(api, version, code).code();
+            }
+        });
+        self.record_metrics(errors);
+        errors
     }
 
     /// Counts the request and its errors in the metrics. The connection measures its latency.

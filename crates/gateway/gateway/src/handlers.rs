@@ -246,6 +246,9 @@ impl Service for Handlers {
     }
 
     fn on_closing(&mut self) {
+        if let Some(activity) = self.peer.client.activity.get() {
+            activity.close();
+        }
         if let Some(connection) = self.share_connection.take() {
             connection.closing.cancel();
         }

@@ -282,10 +282,10 @@ impl Node {
         groups: GroupsHandle,
         control: &Handle,
     ) -> Monitor {
-        let monitor = Monitor::new(broker.clone(), groups, control.clone());
         let interval = Duration::from_millis(self.config.metrics.sample_interval_ms);
+        let monitor = Monitor::new(broker.clone(), groups, control.clone(), interval);
         let sampler = monitor.clone();
-        let sample = move || sampler.clone().run(interval);
+        let sample = move || sampler.clone().run();
         self.tasks
             .spawn_on(Task::restarted("metrics_sampling", sample), control);
         let config = Arc::clone(&self.config);
@@ -362,7 +362,9 @@ impl Node {
         admin.connectors = self.peers.connectors.clone();
         admin.remote.clone_from(&remote);
         admin.mirrors = Some(mirrors.clone());
+        admin.monitor = Some(monitor.clone());
         let mut gateway_config = self.gateway_config();
+        gateway_config.activity = monitor.activity();
         if let Some(registry) = registry.clone() {
             gateway_config.schemas = Some(Arc::new(crate::registry::Validation(registry)));
         }
@@ -468,7 +470,14 @@ impl Node {
             && broker.handle().refused().is_none()
             && self.config.cluster.controlled_shutdown_enable
         {
+            let started = tokio::time::Instant::now();
+            let has_successor = broker.has_successor();
             broker.controlled_shutdown().await;
+            if let Some(gateway) = self.gateway.as_ref().filter(|_| has_successor) {
+                // Leave most of the shutdown's time for closing the logs.
+                let time_left = shutdown_timeout(&self.config).saturating_sub(started.elapsed());
+                gateway.linger(time_left / 4).await;
+            }
         }
         self.services.token().cancel();
         if let Some(gateway) = self.gateway.take() {

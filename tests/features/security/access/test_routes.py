@@ -51,6 +51,7 @@ KAFKA = [
     *(row for row in ROWS if row not in NEVER_BY_FALLBACK), *NEVER_BY_FALLBACK,
     *(Row(api, {}, request) for api, request in OPEN.items()),
     *(Row(api, {}, {}) for api in ("DescribeHealth", "DescribeClients", "ListDeletedTopics")),
+    Row("DiagnoseGroups", {G: Op.DESCRIBE}, dict(GroupIds=[GROUP])),
     Row("DescribeEvents", {}, dict(Limit=1000, Node=-1)),
     Row("DescribeBalancer", {C: Op.DESCRIBE}, dict(Broker=-1, Topic=None)),
     *(Row(api, {C: Op.DESCRIBE}, {}) for api in ("ListStrays", "DescribeMirrors", "DescribeScrub")),

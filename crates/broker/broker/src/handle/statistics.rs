@@ -19,6 +19,8 @@ pub struct ReplicaGauges {
     pub is_leader: bool,
     /// The first readable offset.
     pub log_start_offset: Offset,
+    /// The first offset of the oldest open transaction, or else the high watermark.
+    pub last_stable_offset: Offset,
     /// The offset after the last committed record.
     pub high_watermark: Offset,
     pub log_end_offset: Offset,
@@ -104,6 +106,7 @@ fn gauges(handle: &PartitionHandle) -> ReplicaGauges {
         topic: Arc::clone(&handle.topic),
         is_leader: view.role == ReplicaRole::Leader && !view.failed,
         log_start_offset: view.first_offset(),
+        last_stable_offset: view.last_stable_offset(),
         high_watermark: view.high_watermark,
         log_end_offset: view.log_end_offset,
         size_bytes: view.size_bytes(),

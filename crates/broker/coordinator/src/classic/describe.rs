@@ -6,7 +6,12 @@ use bytes::Bytes;
 
 use ottla_types::{MonotonicMs, WallClockMs};
 
-use crate::{DescribedMember, GroupDescription, subscribed_topics, subscription::CONSUMER};
+use crate::{
+    DescribedMember, GroupDescription, MemberState, TopicIds,
+    member_state::{MEMBER_STATE_BYTES, partition_id},
+    subscribed_topics,
+    subscription::{CONSUMER, assigned_partitions},
+};
 
 use super::{ClassicGroup, ClassicState};
 
@@ -38,6 +43,40 @@ impl ClassicGroup {
             members: members.collect(),
             protocol: protocol.unwrap_or_default(),
         }
+    }
+
+    pub(crate) fn member_states(&self, topic_ids: TopicIds<'_>) -> Vec<MemberState> {
+        let decode = |assignment: &[u8]| {
+            let mut ids = Vec::new();
+            for (name, indexes) in assigned_partitions(assignment)? {
+                if let Some(topic_id) = topic_ids(&name) {
+                    ids.extend(indexes.iter().map(|index| partition_id(topic_id, *index)));
+                }
+            }
+            Some(ids)
+        };
+        let states = self.members.values().map(|member| {
+            let is_awaited = match self.state {
+                ClassicState::PreparingRebalance => member.awaiting_join.is_none(),
+                ClassicState::CompletingRebalance => self.is_leader(&member.member_id),
+                ClassicState::Stable | ClassicState::Empty | ClassicState::Dead => false,
+            };
+            let assignment = self.is_consumer_group().then_some(&member.assignment);
+            MemberState {
+                member_id: member.member_id.clone(),
+                rebalance_timeout_ms: member.rebalance_timeout(),
+                partitions: assignment.and_then(|bytes| decode(bytes)),
+                awaited_in: is_awaited.then_some(self.generation.0),
+            }
+        });
+        states.collect()
+    }
+
+    pub(crate) fn member_state_bytes(&self) -> usize {
+        let members = self.members.values();
+        members
+            .map(|member| MEMBER_STATE_BYTES + member.member_id.len() + member.assignment.len())
+            .sum()
     }
 
     pub(crate) fn is_consumer_group(&self) -> bool {

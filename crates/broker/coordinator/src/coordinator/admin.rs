@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, ops::Bound};
 use ottla_types::PartitionIndex;
 
 use crate::{
-    ClassicState, GroupDescription, GroupError, GroupListing, Now, OffsetsRecord, Reply,
-    ReplyToken,
+    ClassicState, GroupDescription, GroupError, GroupListing, MemberState, Now, OffsetsRecord,
+    Reply, ReplyToken, TopicIds,
     classic::ClassicGroup,
     group::{Group, Kind},
     outbox::{DeletedOffset, Purpose},
@@ -63,6 +63,24 @@ impl Coordinator {
                 group.subscribed_topics().unwrap_or_default()
             }
             Some(Kind::Classic(_)) | None => BTreeSet::new(),
+        }
+    }
+
+    /// Returns the size in bytes of what [`Self::member_states`] reads, without parsing it.
+    pub fn member_state_bytes(&self, group_id: &str) -> usize {
+        match self.groups.get(group_id).map(Group::kind) {
+            Some(Kind::Managed(group)) => group.membership.member_state_bytes(),
+            Some(Kind::Classic(group)) => group.member_state_bytes(),
+            None => 0,
+        }
+    }
+
+    /// Returns the members of a group of any type, or none if it does not exist.
+    pub fn member_states(&self, group_id: &str, topic_ids: TopicIds<'_>) -> Vec<MemberState> {
+        match self.groups.get(group_id).map(Group::kind) {
+            Some(Kind::Managed(group)) => group.membership.member_states(topic_ids),
+            Some(Kind::Classic(group)) => group.member_states(topic_ids),
+            None => Vec::new(),
         }
     }
 

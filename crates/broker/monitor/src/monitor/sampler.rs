@@ -14,12 +14,12 @@ use crate::{clock::wall_ms, groups, traffic::Meter};
 const STALE_INTERVALS: u32 = 3;
 
 impl Monitor {
-    /// Samples throughput, and every `interval` also topics and groups, until it is dropped.
-    pub async fn run(self, interval: Duration) {
+    /// Samples throughput, topics and groups until it is dropped.
+    pub async fn run(self) {
         tokio::join!(
             self.sample_throughput(),
-            self.sample_topics(interval),
-            self.sample_groups(interval)
+            self.sample_topics(self.interval),
+            self.sample_groups(self.interval)
         );
     }
 
@@ -91,6 +91,10 @@ impl Monitor {
             sleep(interval).await;
             let measured = self.measure(None).await;
             self.state.positions.expire(interval * STALE_INTERVALS);
+            let image = self.broker.image();
+            self.state
+                .activity
+                .expire(|id| image.partition(id).is_some());
             let mut sampled = self.state.groups.lock();
             let now_ms = wall_ms();
             match measured {

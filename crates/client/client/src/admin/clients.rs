@@ -12,7 +12,8 @@ use super::{Admin, AdminError, route::check_response};
 /// The clients of the reachable brokers.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectedClients {
-    /// One row for all connections with the same principal, address, client id and software.
+    /// One row for all connections with the same principal, address, client id and software. A
+    /// client that has disconnected is included while it has recent errors.
     pub clients: Vec<DescribedClient>,
     /// One sentence for each reason why `clients` may be incomplete, such as an unreachable broker.
     pub gaps: Vec<String>,
@@ -85,6 +86,18 @@ fn merge(row: &mut DescribedClient, other: &DescribedClient) {
     row.risks.extend_from_slice(&other.risks);
     row.risks.sort();
     row.risks.dedup();
+    for error in &other.errors {
+        let key = (&error.api, &error.code, &error.resource);
+        let mut known = row.errors.iter_mut();
+        match known.find(|it| (&it.api, &it.code, &it.resource) == key) {
+            Some(known) => {
+                known.count += error.count;
+                known.age_ms = known.age_ms.min(error.age_ms);
+            }
+            None => row.errors.push(error.clone()),
+        }
+    }
+    row.errors.sort_by_key(|error| error.age_ms);
     if row.instance_id.is_nil() {
         row.instance_id = other.instance_id;
     }

@@ -62,6 +62,7 @@ impl RequestContext {
         let is_allowed = self.check(permission, |decision| {
             self.shared.metrics.denials.fetch_add(1, Relaxed);
             audit::denied(&self.peer, &self.header, operation, resource, decision);
+            self.record_denial(operation, resource);
         });
         is_allowed
             .then_some(())

@@ -38,18 +38,23 @@ async fn serve(cx: &RequestContext, mut request: Request) -> Result<Response, Re
         // From version 1 on, the client generates its member id (KIP-1082).
         request.member_id = Uuid::new_v4().to_string().into();
     }
+    cx.record_group(&request.group_id);
     let (mut beat, interval_ms) = parse(cx, &request)?;
     if let Some(regex) = &request.subscribed_topic_regex
         && request.member_epoch >= JOIN_EPOCH
     {
         beat.subscription.pattern = Some(resolve(cx, regex.to_string()).await?);
     }
+    let has_subscription =
+        beat.subscription.topics.is_some() || beat.subscription.pattern.is_some();
+    let record = cx.heartbeat_recorder(&beat.member, has_subscription);
     let mut result = cx.groups().call_as(&cx.peer.tenant, beat).await;
     if let Err(GroupError::StalePattern(regex)) = result {
         let (mut beat, _) = parse(cx, &request)?;
         beat.subscription.pattern = Some(resolve(cx, regex).await?);
         result = cx.groups().call_as(&cx.peer.tenant, beat).await;
     }
+    record(result.as_ref().err());
     let assigned = result.map_err(membership::rejection)?;
     let assignment = assigned.units.map(|units| {
         let rows = Unit::by_source(units)

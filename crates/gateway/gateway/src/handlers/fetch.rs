@@ -1,5 +1,7 @@
 //! Fetch: returns records to consumers from memory or, with `sendfile`, from segment files.
 
+mod activity;
+
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -50,6 +52,9 @@ async fn handle(cx: &RequestContext, request: FetchRequest) -> Response<File> {
     let errors = partitions
         .filter(|row| row.error_code != ErrorCode::None)
         .count();
+    if errors > 0 {
+        activity::record_errors(cx, &response);
+    }
     cx.record_metrics(errors + usize::from(response.error_code != ErrorCode::None));
     response
         .encode(cx.version(), cx.header.correlation_id)
@@ -70,6 +75,7 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
         Err(code) => return failed(code),
     };
     let limits = Limits::new(cx, &request);
+    activity::record_wait(cx, request.max_wait_ms, limits.deadline);
     let params = params(&request, by_id);
     let forgotten = forgotten(&request, by_id);
     let sessions = &cx.shared.sessions;
@@ -341,6 +347,7 @@ async fn read(
         context.partitions.push((key, params));
     }
     context.quiet = quiet;
+    activity::record_partitions(cx, found.iter().flatten(), &outcomes, committed_only);
     let image = cx.image(); // Reload the metadata, which may have changed during the long poll.
     let mut outcomes = outcomes.into_iter();
     let row_of = |(found, (key, _)): (Result<FetchPartition, ErrorCode>, &(PartitionKey, _))| {
@@ -482,9 +489,12 @@ fn row(image: &Image, version: i16, index: i32, outcome: FetchResult, committed_
 fn fetched_row(index: i32, fetched: FetchedPartition, committed_only: bool) -> Row {
     let aborted = || {
         let pairs = fetched.aborted.iter();
+        let pairs = pairs.map(|aborted| (aborted.producer_id.get(), aborted.first_offset.get()));
+        let mut pairs = Vec::from_iter(pairs);
+        // The protocol prescribes no order, and Kafka uses that of the markers. But kafkajs 2.2.4
+        // delivers aborted records unless the list is sorted by first offset.
+        pairs.sort_unstable_by_key(|(_, first_offset)| *first_offset);
         pairs
-            .map(|aborted| (aborted.producer_id.get(), aborted.first_offset.get()))
-            .collect()
     };
     FetchPartitionResponse {
         partition_index: index,

@@ -60,6 +60,7 @@ async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rej
     let found = match key_type {
         GROUP => {
             authorize(Resource::group(key))?;
+            cx.record_group(key);
             cx.groups()
                 .find_coordinator(key, cx.default_deadline())
                 .await

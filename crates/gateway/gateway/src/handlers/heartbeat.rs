@@ -1,6 +1,7 @@
 //! Heartbeat: keeps a group member's session alive.
 
 use ottla_coordinator_runtime::groups::{GenerationId, HeartbeatRequest as GroupHeartbeat};
+use ottla_monitor::MemberEvent;
 use ottla_wire::{
     ErrorCode,
     messages::{HeartbeatRequest, HeartbeatResponse},
@@ -16,6 +17,8 @@ pub(super) async fn handle(cx: &RequestContext, request: HeartbeatRequest) -> He
         group_instance_id: request.group_instance_id.map(|id| id.to_string()),
     };
     let result = cx.groups().call(heartbeat).await;
+    let event = MemberEvent::Heartbeat(result.as_ref().err());
+    cx.record_member(&request.group_id, &request.member_id, event);
     let code = result.map_or_else(|error| error_code::group(&error), |()| ErrorCode::None);
     HeartbeatResponse::default().with_error_code(code.code())
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use ottla_coordinator_runtime::groups::{GroupError, JoinGroup, JoinRequest, Joined, Protocol};
+use ottla_monitor::MemberEvent;
 use ottla_wire::{
     ErrorCode, StrBytes,
     messages::{JoinGroupRequest, JoinGroupResponse, join_group_response::JoinGroupResponseMember},
@@ -22,7 +23,7 @@ pub(super) async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> Jo
     let join = JoinRequest {
         group_id: request.group_id.to_string(),
         member_id: non_empty(&request.member_id),
-        group_instance_id: request.group_instance_id.map(|id| id.to_string()),
+        group_instance_id: request.group_instance_id.as_deref().map(str::to_owned),
         client_id: cx.client_id().to_owned(),
         client_host: cx.client_host(),
         session_timeout_ms: request.session_timeout_ms,
@@ -32,12 +33,22 @@ pub(super) async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> Jo
         member_id_required: version >= 4,
         skip_assignment_supported: version >= 9,
     };
+    cx.record_group(&request.group_id);
+    let timeout_ms = join.rebalance_timeout_ms.unwrap_or(0);
     match cx
         .groups()
         .call_as(&cx.peer.tenant, JoinGroup::new(join))
         .await
     {
-        Ok(joined) => accepted(version, joined),
+        Ok(joined) => {
+            let event = MemberEvent::Joined {
+                instance_id: request.group_instance_id.as_deref(),
+                rebalance_timeout_ms: timeout_ms.try_into().unwrap_or(0),
+                is_classic: true,
+            };
+            cx.record_member(&request.group_id, &joined.member_id, event);
+            accepted(version, joined)
+        }
         Err(error) => rejected(version, member_id, &error),
     }
 }

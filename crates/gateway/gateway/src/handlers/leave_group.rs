@@ -1,6 +1,7 @@
 //! LeaveGroup: removes members from a group.
 
 use ottla_coordinator_runtime::groups::{LeaveRequest, LeavingMember};
+use ottla_monitor::MemberEvent;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -27,6 +28,15 @@ pub(super) async fn handle(cx: &RequestContext, request: LeaveGroupRequest) -> L
         Ok(results) => results,
         Err(error) => return response.with_error_code(error_code::group(&error).code()),
     };
+    // Only an admin client removes several members at once.
+    if let [member] = &members[..] {
+        let is_poll_timeout = member
+            .reason
+            .as_deref()
+            .is_some_and(|it| it.contains("poll timeout"));
+        let event = MemberEvent::Left { is_poll_timeout };
+        cx.record_member(&request.group_id, &member.member_id, event);
+    }
     let mut codes = results
         .into_iter()
         .map(|result| result.map_or_else(|error| error_code::group(&error), |()| ErrorCode::None));

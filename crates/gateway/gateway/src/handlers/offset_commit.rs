@@ -73,8 +73,12 @@ async fn commit_authorized(
         retention_ms: own_retention.filter(|ms| *ms >= 0),
         topics: request.topics.iter().map(commit_topic).collect(),
     };
+    let record = cx.commit_recorder(&commit);
     let topics = match cx.groups().call_as(&cx.peer.tenant, commit).await {
-        Ok(committed) => committed.into_iter().map(committed_topic).collect(),
+        Ok(committed) => {
+            record();
+            committed.into_iter().map(committed_topic).collect()
+        }
         Err(error) => {
             let code = error_code::group(&error);
             request

@@ -71,6 +71,9 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
             .zip(fetched)
             .zip(unknown)
             .map(|((group, result), unknown)| {
+                if let (Some(_), Ok(topics)) = (&group.topics, &result) {
+                    record_lookup(cx, &group.group_id, topics);
+                }
                 let row = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
                 match result {
                     Ok(topics) => row.with_topics(
@@ -132,6 +135,9 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
             .map_err(|error| error_code::group(&error)),
         Err(code) => Err(code),
     };
+    if let (Some(_), Ok(topics)) = (&request.topics, &fetched) {
+        record_lookup(cx, &request.group_id, topics);
+    }
     let response = OffsetFetchResponse::default();
     match fetched {
         Ok(topics) => response.with_topics(
@@ -152,6 +158,16 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
                     .collect(),
             )
         }
+    }
+}
+
+/// Records a lookup of named partitions, which a consumer makes when it is assigned them.
+fn record_lookup(cx: &RequestContext, group_id: &str, topics: &[FetchedTopic]) {
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let found_any = partitions.any(|row| row.committed.is_some() || row.unstable);
+    if let Some(activity) = cx.activity() {
+        let names = topics.iter().map(|topic| topic.name.as_str());
+        activity.on_offset_lookup(group_id, names, found_any);
     }
 }
 

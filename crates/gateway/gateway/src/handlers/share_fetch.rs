@@ -7,24 +7,29 @@ use std::{collections::BTreeMap, time::Duration};
 
 use self::rows::Rows;
 use bytes::BytesMut;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use ottla_access::{QuotaKind, Resource};
 use ottla_coordinator_runtime::{
     groups::check_group_id,
-    share::{AcquireLimit, FetchLimits, SessionKey, SessionUpdate, SessionView, ShareRequest},
+    share::{
+        AcquireLimit, FetchLimits, PartitionOutcome, SessionKey, SessionUpdate, SessionView,
+        ShareRequest,
+    },
 };
 use ottla_metadata::Image;
+use ottla_monitor::Fetched;
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{
-    Api, DecodeError, ErrorCode, ShareFetchResponse, TopicKey, decode_request,
+    Api, DecodeError, ErrorCode, ErrorSite, ShareFetchResponse, TopicKey, decode_request,
     messages::ShareFetchRequest,
 };
 
 use super::fetch::{response_bytes_max, wait_deadline};
 use crate::{
     connection::{Call, Response},
-    context::RequestContext,
+    context::{RECORDED_ERRORS_MAX, RequestContext},
     outbox::File,
     share_connection::ShareConnection,
     translate::{Rejection, denial, error_code, lookup, reject},
@@ -120,6 +125,7 @@ async fn exchange(
         let reclaiming = cx.shared.budgets.memory.reclaiming(&cx.peer.tenant);
         connection.closing.run_until_cancelled(reclaiming).await;
     };
+    let fetched = fetch.is_some().then(|| session.partitions.clone());
     let request = ShareRequest {
         session,
         acks,
@@ -127,7 +133,52 @@ async fn exchange(
         tenant: cx.peer.tenant.clone(),
     };
     let (lock_ms, outcomes) = cx.shares().exchange(group_id, request, interrupt).await;
-    Ok(rows.into_response(cx, lock_ms, outcomes))
+    cx.record_group(group_id);
+    if let Some(partitions) = fetched {
+        record_fetch(cx, &partitions, &outcomes);
+    }
+    let response = rows.into_response(cx, lock_ms, outcomes);
+    record_errors(cx, &response);
+    Ok(response)
+}
+
+/// Records the first offset that was acquired in each partition.
+fn record_fetch(
+    cx: &RequestContext,
+    partitions: &[PartitionId],
+    outcomes: &BTreeMap<PartitionId, PartitionOutcome>,
+) {
+    let fetched = partitions.iter().map(|id| {
+        let delivery = outcomes
+            .get(id)
+            .and_then(|it| it.fetched.as_ref()?.as_ref().ok());
+        let first = delivery.and_then(|delivery| delivery.acquired.first());
+        Fetched {
+            offset: first.map(|acquired| acquired.offsets.start),
+            has_records: first.is_some(),
+            ..Fetched::without_offset(*id)
+        }
+    });
+    if let Some(activity) = cx.activity() {
+        activity.on_fetch(Instant::now(), fetched);
+    }
+}
+
+fn record_errors(cx: &RequestContext, response: &ShareFetchResponse<File>) {
+    let errors = response.topics.iter().flat_map(|(topic_id, rows)| {
+        let errors = rows
+            .iter()
+            .flat_map(|row| row.fetch_error.iter().chain(&row.acknowledge_error));
+        errors.map(|error| (*topic_id, error))
+    });
+    for (topic_id, (code, message)) in errors.take(RECORDED_ERRORS_MAX) {
+        cx.record_error(&ErrorSite {
+            code: &mut code.code(),
+            message,
+            topic: "",
+            topic_id,
+        });
+    }
 }
 
 /// Returns the limits of the request's fetch, or `None` if it acquires nothing.

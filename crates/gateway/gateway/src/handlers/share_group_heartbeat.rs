@@ -25,6 +25,7 @@ pub(super) async fn handle(cx: &RequestContext, request: Request) -> Response {
 }
 
 async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Rejection> {
+    cx.record_group(&request.group_id);
     let epoch = request.member_epoch;
     let topics = membership::subscribed(cx, request.subscribed_topic_names.as_deref())?;
     let (mut member, interval_ms) = membership::heartbeat(
@@ -45,17 +46,14 @@ async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Reject
         topics,
         ..Subscription::default()
     };
-    let assigned = cx
-        .groups()
-        .call_as(
-            &cx.peer.tenant,
-            TopicHeartbeat {
-                member,
-                subscription,
-            },
-        )
-        .await
-        .map_err(membership::rejection)?;
+    let record = cx.heartbeat_recorder(&member, false);
+    let beat = TopicHeartbeat {
+        member,
+        subscription,
+    };
+    let result = cx.groups().call_as(&cx.peer.tenant, beat).await;
+    record(result.as_ref().err());
+    let assigned = result.map_err(membership::rejection)?;
     let row = |(source, partitions)| {
         TopicPartitions::default()
             .with_topic_id(Uuid::from_u128(source))

@@ -43,12 +43,12 @@ pub(super) async fn handle(cx: &RequestContext, request: Request) -> Response {
 }
 
 async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Rejection> {
+    cx.record_group(&request.group_id);
     let (beat, interval_ms) = parse(cx, &request)?;
-    let reply = cx
-        .groups()
-        .call_as(&cx.peer.tenant, beat)
-        .await
-        .map_err(membership::rejection)?;
+    let record = cx.heartbeat_recorder(&beat.member, false);
+    let result = cx.groups().call_as(&cx.peer.tenant, beat).await;
+    record(result.as_ref().err());
+    let reply = result.map_err(membership::rejection)?;
     let response = Response::default()
         .with_member_id(request.member_id)
         .with_member_epoch(reply.assigned.epoch);

@@ -94,16 +94,13 @@ async fn commit(
         retention_ms: None,
         topics: request.topics.iter().map(commit_topic).collect(),
     };
-    cx.groups()
-        .call_as(
-            &cx.peer.tenant,
-            TxnCommit {
-                request,
-                transaction,
-            },
-        )
-        .await
-        .map_err(group_code)
+    let record = cx.commit_recorder(&request);
+    let commit = TxnCommit {
+        request,
+        transaction,
+    };
+    let result = cx.groups().call_as(&cx.peer.tenant, commit).await;
+    result.inspect(|_| record()).map_err(group_code)
 }
 
 /// Ensures that the transaction includes the group's offsets partition. From version 5 on, the

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use ottla_budget::{Budget, Usage};
+use ottla_monitor::Activity;
 use ottla_types::MonotonicMs;
 
 use crate::telemetry::{
@@ -65,6 +66,8 @@ impl Risk {
 pub struct Client {
     /// The source port.
     pub port: u16,
+    /// Created by the first request that has something to record.
+    pub(crate) activity: OnceLock<Activity>,
     id: OnceLock<String>,
     software: OnceLock<[String; 2]>,
     risks: AtomicU8,

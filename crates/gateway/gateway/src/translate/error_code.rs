@@ -19,6 +19,7 @@ use ottla_coordinator_runtime::{
     transactions::TxnError,
 };
 use ottla_metadata::{CommandError, Image};
+use ottla_monitor::ErrorKind;
 use ottla_records::InvalidBatch;
 use ottla_remote::RemoteError;
 use ottla_types::{PartitionId, TopicNameError};
@@ -419,6 +420,71 @@ pub fn offsets_verification(error: TxnError) -> ErrorCode {
         error if error.is_retriable() => ErrorCode::CoordinatorLoadInProgress,
         error => transaction(error),
     }
+}
+
+/// Returns what an error means for its client, or `None` if it is not recorded: clients meet it in
+/// every rebalance, failover or version negotiation, and handle it themselves. A denial is recorded
+/// where it is decided, with its operation and resource.
+pub(crate) fn recorded_kind(api: Api, code: ErrorCode) -> Option<ErrorKind> {
+    use ErrorCode as Code;
+    let is_join = matches!(
+        api,
+        Api::JoinGroup
+            | Api::ConsumerGroupHeartbeat
+            | Api::ShareGroupHeartbeat
+            | Api::StreamsGroupHeartbeat
+    );
+    Some(match code {
+        _ if api == Api::ApiVersions => return None,
+        Code::None
+        | Code::NotLeaderOrFollower
+        | Code::LeaderNotAvailable
+        | Code::ReplicaNotAvailable
+        | Code::FencedLeaderEpoch
+        | Code::UnknownLeaderEpoch
+        | Code::OffsetNotAvailable
+        | Code::NotCoordinator
+        | Code::CoordinatorNotAvailable
+        | Code::CoordinatorLoadInProgress
+        | Code::MemberIdRequired
+        | Code::RebalanceInProgress
+        | Code::StaleMemberEpoch
+        | Code::ConcurrentTransactions
+        | Code::FetchSessionIdNotFound
+        | Code::InvalidFetchSessionEpoch
+        | Code::ShareSessionNotFound
+        | Code::InvalidShareSessionEpoch
+        | Code::UnknownSubscriptionId
+        | Code::TopicAuthorizationFailed
+        | Code::GroupAuthorizationFailed
+        | Code::ClusterAuthorizationFailed
+        | Code::TransactionalIdAuthorizationFailed => return None,
+        // Admin clients find out a group's type by trying one API after the other.
+        Code::GroupIdNotFound if !is_join && api != Api::OffsetCommit => return None,
+        Code::UnknownTopicOrPartition | Code::InvalidTopicException if api == Api::Metadata => {
+            ErrorKind::MissingTopic
+        }
+        Code::InconsistentGroupProtocol
+        | Code::InvalidSessionTimeout
+        | Code::GroupMaxSizeReached
+        | Code::UnsupportedAssignor
+        | Code::InvalidRegularExpression
+        | Code::GroupIdNotFound
+        | Code::InvalidRequest
+        | Code::UnsupportedVersion
+            if is_join =>
+        {
+            ErrorKind::JoinRefused
+        }
+        Code::UnstableOffsetCommit => ErrorKind::UnstableOffsets,
+        Code::InvalidRecordState => ErrorKind::LockExpired,
+        Code::CorruptMessage | Code::KafkaStorageError | Code::UnknownServerError
+            if matches!(api, Api::Fetch | Api::ShareFetch) =>
+        {
+            ErrorKind::FetchRefused
+        }
+        _ => ErrorKind::Other,
+    })
 }
 
 #[cfg(test)]

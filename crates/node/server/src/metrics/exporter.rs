@@ -7,7 +7,7 @@
 use std::{fmt, sync::Arc};
 
 use ottla_broker::cluster_job_broker;
-use ottla_metadata::{Image, PartitionRecord};
+use ottla_metadata::{BrokerRecord, Image, PartitionRecord};
 use ottla_monitor::Offsets;
 use ottla_stats::Lag;
 use ottla_types::{BrokerId, Offset, PartitionId};
@@ -63,12 +63,7 @@ impl Exporter {
         let brokers: Vec<_> = self
             .image
             .live_brokers()
-            .map(|broker| {
-                (
-                    broker.broker_id.to_string(),
-                    broker.replication_address.as_str(),
-                )
-            })
+            .map(|broker| (broker.broker_id.to_string(), client_address(broker)))
             .collect();
         gauge_family(
             out.encoder,
@@ -79,10 +74,10 @@ impl Exporter {
         gauge_family(
             out.encoder,
             "kafka_broker_info",
-            "Always 1, labelled with a live broker's id and inter-broker address.",
+            "Always 1, labelled with a live broker's id and advertised address.",
             brokers
                 .iter()
-                .map(|(id, address)| ([("id", id.as_str()), ("address", *address)], 1_u64)),
+                .map(|(id, address)| ([("id", id.as_str()), ("address", address.as_str())], 1_u64)),
         )?;
         let topics = self.image.topics.values();
         families! { out, topic in topics.map(|topic| (Labels::topic(&topic.name), topic));
@@ -137,6 +132,12 @@ impl Exporter {
             "ottla_consumergroup_unknown_lag_partitions" = group.unknown_partitions as f64,
                 "Partitions whose lag is unknown: no leader responded, or nothing is committed.";
         }?;
+        let diagnosed =
+            groups().map(|(id, group)| Labels::default().group(id).diagnosis(&group.diagnosis));
+        families! { out, () in diagnosed.map(|labels| (labels, ()));
+            "ottla_consumergroup_diagnosis" = 1.0,
+                "Always 1, labelled with a group's status and with the cause if it is stuck or has a warning.";
+        }?;
         let topics = groups().flat_map(|(id, group)| {
             let unknown = group.partitions.iter().filter(|row| row.lag.is_none());
             let lists_all = unknown.count() == group.unknown_partitions;
@@ -185,4 +186,14 @@ impl Exporter {
                 "Age of a group's first unconsumed batch in a partition.";
         }
     }
+}
+
+/// Returns the first advertised address that is not the one for replication, or else that one.
+fn client_address(broker: &BrokerRecord) -> String {
+    let mut addresses = broker
+        .endpoints
+        .iter()
+        .map(|it| format!("{}:{}", it.host, it.port));
+    let address = addresses.find(|address| *address != broker.replication_address);
+    address.unwrap_or_else(|| broker.replication_address.clone())
 }

@@ -51,7 +51,7 @@ impl NamedMetrics {
         };
         NamedMetrics {
             config,
-            local: Some((LocalTopics::read(broker), image)),
+            local: Some((LocalTopics::read(broker, monitor), image)),
             exporter,
         }
     }

@@ -160,6 +160,8 @@ impl Window {
 
     pub(super) fn controller(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let commits = self.rate(|at| at.raft.commits as f64);
+        // Kafka reports NaN without commits, which makes Kafka UI 1.5.0 show no metrics at all.
+        let commit_time = self.rate(|at| at.raft.commit_time.as_secs_f64());
         metrics! { encoder;
             gauge "kafka_server_raftmetrics_append_records_rate" = commits,
                 "Recent metadata log entries per second committed as the leader.";
@@ -167,8 +169,8 @@ impl Window {
                 = self.rate(|at| at.raft.entries_received as f64),
                 "Recent metadata log entries per second received as a follower.";
             gauge "kafka_server_raftmetrics_commit_latency_avg"
-                = 1000.0 * self.rate(|at| at.raft.commit_time.as_secs_f64()) / commits,
-                "Recent milliseconds per metadata commit, or NaN if there was none.";
+                = if commits > 0.0 { 1000.0 * commit_time / commits } else { 0.0 },
+                "Recent milliseconds per metadata commit, or 0 if there was none.";
         }
     }
 

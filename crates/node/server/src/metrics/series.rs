@@ -3,6 +3,8 @@
 use std::fmt;
 
 use ottla_config::MetricsConfig;
+use ottla_stats::Diagnosis;
+use ottla_types::Reported;
 use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeLabel as _, EncodeLabelSet, LabelSetEncoder, NoLabelSet},
     metrics::MetricType,
@@ -27,9 +29,11 @@ pub(super) use families;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Labels<'a> {
+    name: Option<&'a str>,
     group: Option<&'a str>,
     topic: Option<&'a str>,
     partition: Option<i32>,
+    diagnosis: Option<&'a Diagnosis>,
 }
 
 impl<'a> Labels<'a> {
@@ -47,6 +51,22 @@ impl<'a> Labels<'a> {
         }
     }
 
+    /// Adds the label `name`, which in the JMX exporter's default naming tells Kafka's meters apart.
+    pub(super) fn name(self, name: &'a str) -> Labels<'a> {
+        Labels {
+            name: Some(name),
+            ..self
+        }
+    }
+
+    /// Adds the labels `status` and `cause`.
+    pub(super) fn diagnosis(self, diagnosis: &'a Diagnosis) -> Labels<'a> {
+        Labels {
+            diagnosis: Some(diagnosis),
+            ..self
+        }
+    }
+
     pub(super) fn group(self, id: &'a str) -> Labels<'a> {
         Labels {
             group: Some(id),
@@ -57,6 +77,9 @@ impl<'a> Labels<'a> {
 
 impl EncodeLabelSet for Labels<'_> {
     fn encode(&self, encoder: &mut LabelSetEncoder) -> fmt::Result {
+        if let Some(name) = self.name {
+            ("name", name).encode(encoder.encode_label())?;
+        }
         if let Some(group) = self.group {
             ("consumergroup", group).encode(encoder.encode_label())?;
         }
@@ -65,6 +88,11 @@ impl EncodeLabelSet for Labels<'_> {
         }
         if let Some(partition) = self.partition {
             ("partition", partition).encode(encoder.encode_label())?;
+        }
+        if let Some(diagnosis) = self.diagnosis {
+            let cause = diagnosis.cause.as_ref().map_or("none", Reported::name);
+            ("status", diagnosis.status.name()).encode(encoder.encode_label())?;
+            ("cause", cause).encode(encoder.encode_label())?;
         }
         Ok(())
     }

@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use ottla_broker::{BrokerHandle, ReplicaGauges, TopicCounters};
 use ottla_metadata::{Image, PartitionRecord};
+use ottla_monitor::Monitor;
+use ottla_stats::Rates;
 
 use super::series::{Labels, Limited, families};
 
@@ -11,11 +13,12 @@ use super::series::{Labels, Limited, families};
 #[derive(Debug, Default)]
 pub(crate) struct LocalTopics {
     counters: BTreeMap<Arc<str>, TopicCounters>,
+    average_rates: BTreeMap<Arc<str>, Rates>,
     replicas: Vec<ReplicaGauges>,
 }
 
 impl LocalTopics {
-    pub(crate) fn read(broker: &BrokerHandle) -> LocalTopics {
+    pub(crate) fn read(broker: &BrokerHandle, monitor: &Monitor) -> LocalTopics {
         let mut replicas = broker.all_replica_gauges();
         replicas
             .sort_unstable_by(|a, b| (&a.topic, a.id.partition).cmp(&(&b.topic, b.id.partition)));
@@ -24,11 +27,16 @@ impl LocalTopics {
         // Background work, such as a scrub, can keep the counters of a deleted topic alive.
         let mut counters = broker.topic_counters();
         counters.retain(|name, _| replicas.binary_search_by(|log| log.topic.cmp(name)).is_ok());
-        LocalTopics { counters, replicas }
+        LocalTopics {
+            counters,
+            average_rates: monitor.average_rates(),
+            replicas,
+        }
     }
 
     pub(super) fn encode(&self, out: &mut Limited, image: &Image) -> fmt::Result {
         self.traffic(out)?;
+        self.average_traffic(out)?;
         self.logs(out)?;
         let leaders = self
             .replicas
@@ -56,6 +64,32 @@ impl LocalTopics {
             "kafka_cluster_partition_atminisr"
                 = f64::from(leader.record.isr().len() == leader.min_isr),
                 "1 if the ISR size equals min.insync.replicas.";
+        }
+    }
+
+    /// Encodes the only metric from which Kafka UI 1.5.0 takes the throughput of brokers and topics.
+    fn average_traffic(&self, out: &mut Limited) -> fmt::Result {
+        let mut total = Rates::default();
+        self.average_rates
+            .values()
+            .for_each(|rates| total += *rates);
+        let topics = self
+            .average_rates
+            .iter()
+            .filter(|(name, _)| self.counters.contains_key(*name));
+        let topics = topics.map(|(name, rates)| (Labels::topic(name), *rates));
+        let series = [(Labels::default(), total)]
+            .into_iter()
+            .chain(topics)
+            .flat_map(|(labels, rates)| {
+                [
+                    (labels.name("BytesInPerSec"), rates.bytes_in),
+                    (labels.name("BytesOutPerSec"), rates.bytes_out),
+                ]
+            });
+        families! { out, rate in series;
+            "kafka_server_brokertopicmetrics_fifteenminuterate" = *rate,
+                "Bytes per second from producers or to consumers, averaged over 15 minutes. Without a topic, the broker's total.";
         }
     }
 

@@ -1,4 +1,4 @@
-//! `group describe` and `group members`: committed offsets, lag and assignments.
+//! `group describe` and `group members`: committed offsets, lag, assignments and the diagnosis.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +9,7 @@ use ottla_client::{
 };
 use serde::Serialize;
 
+use super::diagnosis::Diagnosis;
 use crate::{
     arguments::Format,
     failure::{Failure, Outcome},
@@ -36,7 +37,7 @@ pub(crate) struct MembersArguments {
     group: String,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Described {
     group: String,
     state: String,
@@ -51,6 +52,8 @@ struct Described {
     unknown_lag_partitions: usize,
     partitions: Vec<Row>,
     blocking_transactions: Vec<Blocking>,
+    /// `None` if the cluster has no diagnoses, as with Apache Kafka.
+    diagnosis: Option<Diagnosis>,
 }
 
 /// An open transaction at which the group's `read_committed` consumers stop.
@@ -79,18 +82,36 @@ struct Row {
 pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Outcome {
     let mut described = Vec::new();
     for group in &arguments.groups {
-        described.push(describe(session, group).await?);
+        let (result, diagnosis) =
+            tokio::join!(describe(session, group), Diagnosis::of(session, group));
+        described.push(match (result, diagnosis) {
+            (Ok(group), diagnosis) => Described { diagnosis, ..group },
+            // A consumer can be stuck before it has created its group.
+            (Err(_), Some(diagnosis)) if !diagnosis.group_exists => Described {
+                group: group.clone(),
+                state: GroupState::Dead.to_string(),
+                diagnosis: Some(diagnosis),
+                ..Described::default()
+            },
+            (Err(failure), _) => return Err(failure),
+        });
     }
     if session.format == Format::Json {
         return print_json(&described);
     }
     for (index, group) in described.iter().enumerate() {
         let gap = if index > 0 { "\n" } else { "" };
+        if let Some(diagnosis) = group.diagnosis.as_ref().filter(|it| !it.group_exists) {
+            let name = one_line(&group.group);
+            print(&format!("{gap}{name}  does not exist yet\n{diagnosis}"))?;
+            continue;
+        }
         print(&format!(
-            "{gap}{}  {}, {} members, total lag {}{}, {} protocol\n",
+            "{gap}{}  {}, {} member{}, total lag {}{}, {} protocol\n",
             one_line(&group.group),
             group.state,
             group.members,
+            if group.members == 1 { "" } else { "s" },
             match group.total_lag {
                 Some(lag) => lag.to_string(),
                 None => format!("at least {}", group.known_lag),
@@ -126,6 +147,9 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
         }
         columns.print()?;
         print(&notes(group))?;
+        if let Some(diagnosis) = &group.diagnosis {
+            print(&diagnosis.to_string())?;
+        }
     }
     Ok(())
 }
@@ -279,6 +303,7 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
         unknown_lag_partitions,
         blocking_transactions: blocking_transactions(session, &rows).await,
         partitions: rows,
+        diagnosis: None,
     })
 }
 

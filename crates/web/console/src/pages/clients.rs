@@ -29,6 +29,12 @@ struct List<'a> {
     table: Sorted,
 }
 
+impl List<'_> {
+    fn has_errors(&self) -> bool {
+        self.rows.iter().any(|row| !row.errors.is_empty())
+    }
+}
+
 const COLUMNS: &[Column<DescribedClient>] = &[
     Column::Text("client", |row| Some(row.client_id.to_string())),
     Column::Text("user", |row| Some(row.principal.to_string())),

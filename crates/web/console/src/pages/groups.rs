@@ -6,13 +6,14 @@ pub(super) mod topology;
 use std::collections::BTreeMap;
 
 use askama::Template;
-use axum::{Form, extract::Query, response::Response};
+use axum::{Form, extract::Query, http::StatusCode, response::Response};
 
 use ottla_access::{Operation, Resource};
 use ottla_client::{
-    AdminError, ErrorCode, GroupDescription, GroupMember, GroupState, GroupType, Reported,
+    AdminError, ErrorCode, GroupDescription, GroupMember, GroupState, GroupStatus, GroupType,
+    Reported,
 };
-use ottla_stats::{GroupLag, Lag};
+use ottla_stats::{Diagnosis, GroupLag, Lag};
 
 use self::hints::Hints;
 use super::{
@@ -37,11 +38,14 @@ struct List<'a> {
     table: Sorted,
 }
 
-fn group_columns<'a>() -> [Column<(&'a String, &'a GroupLag)>; 6] {
+fn group_columns<'a>() -> [Column<(&'a String, &'a GroupLag)>; 7] {
     [
         Column::Text("id", |(id, _)| Some((*id).clone())),
         Column::Text("type", |(_, group)| Some(group.kind.to_string())),
         Column::Text("state", |(_, group)| Some(group.state.to_string())),
+        Column::Amount("diagnosis", |(_, group)| {
+            (group.diagnosis.status.known()? as usize).whole()
+        }),
         Column::Amount("members", |(_, group)| group.members.whole()),
         Column::Amount("lag", |(_, group)| known_lag(group)?.records.whole()),
         Column::Amount("age", |(_, group)| {
@@ -87,27 +91,27 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
     })
 }
 
-/// Removes the topics that the user may not describe, and the totals that include them. The result
-/// is the same whether or not such a topic exists.
 fn hide_topics(cx: &Context, group: &mut GroupLag) {
-    let before = group.topics.len();
-    group.topics.retain(|topic| sources::sees_topic(cx, topic));
-    if group.topics.len() < before {
-        group
-            .partitions
-            .retain(|row| group.topics.binary_search(&row.topic).is_ok());
-        group.lag = group.partitions.iter().filter_map(|row| row.lag).sum();
-        group.unknown_partitions += 1;
-        group.history.clear();
+    group.restrict(cx.subject().principal, |topic| {
+        sources::sees_topic(cx, topic)
+    });
+}
+
+/// Returns the CSS class for a group's state. A stable group is green only if it is also healthy.
+fn tone(state: &Reported<GroupState>, diagnosis: &Diagnosis) -> &'static str {
+    match state.known() {
+        Some(GroupState::Stable) if diagnosis.status == GroupStatus::Ok => "ok",
+        Some(GroupState::Stable | GroupState::Empty | GroupState::Dead) => "",
+        _ => "warn",
     }
 }
 
-/// Returns the CSS class for a group state. An unknown state is shown as a warning.
-fn tone(state: &Reported<GroupState>) -> &'static str {
-    match state.known() {
-        Some(GroupState::Stable) => "ok",
-        Some(GroupState::Empty | GroupState::Dead) => "",
-        _ => "warn",
+fn status_tone(diagnosis: &Diagnosis) -> &'static str {
+    match diagnosis.status.known() {
+        Some(GroupStatus::Ok) => "ok",
+        Some(GroupStatus::Warning) => "warn",
+        Some(GroupStatus::Stuck) => "bad",
+        Some(GroupStatus::Idle | GroupStatus::Unknown) | None => "",
     }
 }
 
@@ -186,6 +190,21 @@ pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Re
     let (description, mut measured) =
         tokio::join!(describe(&cx, id), stats.group_details(vec![id.to_owned()]));
     let outage = sources::outage(&cx.image(), &measured.unreachable);
+    if description
+        .as_ref()
+        .is_err_and(|error| error.status == StatusCode::NOT_FOUND)
+        && let Ok(response) = sources::reader(&cx).diagnose_groups(Some(&[id])).await
+        && let Some(group) = response
+            .groups
+            .first()
+            .filter(|group| group.state.is_empty())
+    {
+        let message = format!(
+            "There is no group {id} yet. {} {}",
+            group.summary, group.advice
+        );
+        return Err(PageError::not_found(message));
+    }
     let description = description.map_err(|error| match &outage {
         Some(outage) if error.status.is_server_error() => {
             PageError::unavailable(format!("{outage} {error}"))

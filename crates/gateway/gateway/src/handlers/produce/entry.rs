@@ -111,7 +111,19 @@ impl Rejection {
 
     pub(super) fn invalid(error: InvalidBatch) -> Rejection {
         let code = error_code::invalid_batch(&error);
-        let message = Some(error.to_string());
+        let message = Some(match &error {
+            InvalidBatch::InvalidRecords { records }
+            | InvalidBatch::InvalidTimestamp { records, .. }
+                if !records.is_empty() =>
+            {
+                let index = records[0].batch_index;
+                let reason = records[0].message;
+                format!(
+                    "the whole batch is refused because of its record at index {index}: {reason}"
+                )
+            }
+            _ => error.to_string(),
+        });
         let records = match error {
             InvalidBatch::InvalidRecords { records }
             | InvalidBatch::InvalidTimestamp { records, .. } => records,

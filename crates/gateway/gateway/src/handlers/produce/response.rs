@@ -4,7 +4,7 @@ use ottla_broker::{ProduceError, Produced};
 use ottla_metadata::Image;
 use ottla_types::PartitionId;
 use ottla_wire::{
-    ErrorCode, Message as _, NodeEndpoint, TopicKey,
+    ErrorCode, NodeEndpoint, TopicKey,
     messages::{
         BrokerId, ProduceResponse, TopicName,
         produce_response::{
@@ -93,10 +93,7 @@ impl Produce {
             return cx.respond(response);
         }
         // With acks=0, closing the connection is the only way to report an error.
-        let mut errors = 0;
-        response.visit_errors(&mut |_| errors += 1);
-        cx.record_metrics(errors);
-        if errors > 0 {
+        if cx.review_errors(&mut response) > 0 {
             Response::Close
         } else {
             Response::Nothing

@@ -1,0 +1,175 @@
+//! What a coordinator remembers between two measurements of a group.
+//!
+//! Only partitions in which records wait have a history. All of it restarts when the coordinator
+//! moves, so that nothing is concluded from a time in which this broker did not watch.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ottla_coordinator::MemberState;
+use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId};
+
+use super::evidence::{Partition, STALL_MS};
+
+const SAMPLES_MAX: usize = 8;
+/// Slightly less than the default time between periodic measurements.
+const SAMPLE_INTERVAL_MS: u64 = 9_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    pub(crate) updated_at: MonotonicMs,
+    pub(super) tracks: BTreeMap<PartitionId, Track>,
+    /// The members that a rebalance waits for: in which generation, and since when.
+    pub(super) awaited: BTreeMap<String, (i32, MonotonicMs)>,
+}
+
+/// The history of a partition since the group was last seen at its end.
+#[derive(Debug)]
+pub(super) struct Track {
+    pub(super) since: MonotonicMs,
+    /// Whether the measurement before `since` found the group at the end.
+    pub(super) was_caught_up: bool,
+    /// When the committed offset was last seen to change.
+    pub(super) moved_at: Option<MonotonicMs>,
+    /// Since when the committed offset, the leader and the assigned member are the same.
+    pub(super) unchanged_since: MonotonicMs,
+    /// Since when the last stable offset is the same, and below the high watermark.
+    pub(super) unstable_since: Option<MonotonicMs>,
+    /// Oldest first. A sample that equals the previous one is left out.
+    pub(super) samples: VecDeque<Sample>,
+    state: State,
+    last_stable_offset: Option<Offset>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct State {
+    committed: Option<i64>,
+    leader_epoch: LeaderEpoch,
+    /// A hash of the assigned member's id.
+    member: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) at: MonotonicMs,
+    pub(super) committed: Option<i64>,
+    pub(super) end: i64,
+    /// The sum of the high watermarks of the partition's topic.
+    pub(super) topic_end: i64,
+}
+
+impl History {
+    /// Returns the number of partitions and members that have a history.
+    pub(crate) fn len(&self) -> usize {
+        self.tracks.len() + self.awaited.len()
+    }
+
+    /// Returns whether the group had consumed, at the last measurement, all that had been written
+    /// half a minute earlier. Other brokers are then not asked about its clients.
+    pub(crate) fn keeps_up(&self) -> bool {
+        self.tracks.values().all(|track| {
+            let is_moving = |at| self.updated_at.ms_since(at) < STALL_MS / 2;
+            track.moved_at.is_some_and(is_moving)
+                && track.state.committed >= track.end_before(self.updated_at, STALL_MS / 2)
+        })
+    }
+
+    /// Adds a measurement. `partitions` is sorted by topic.
+    pub(crate) fn update(
+        &mut self,
+        now: MonotonicMs,
+        partitions: &[Partition],
+        members: &[MemberState],
+    ) {
+        let is_first = std::mem::replace(&mut self.updated_at, now) == MonotonicMs::default();
+        let mut earlier = std::mem::take(&mut self.awaited);
+        let mut owners = BTreeMap::new();
+        for member in members {
+            let hash = hash(&member.member_id);
+            owners.extend(member.partitions.iter().flatten().map(|id| (*id, hash)));
+            if let Some(generation) = member.awaited_in {
+                let wait = earlier.remove(&member.member_id);
+                let wait = wait.filter(|(known, _)| *known == generation);
+                let wait = wait.unwrap_or((generation, now));
+                self.awaited.insert(member.member_id.clone(), wait);
+            }
+        }
+        let mut earlier = std::mem::take(&mut self.tracks);
+        for topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
+            let ends = topic.iter().filter_map(Partition::end);
+            let topic_end = ends.fold(0, i64::saturating_add);
+            for partition in topic.iter().filter(|it| !it.is_caught_up()) {
+                let state = State {
+                    committed: partition.committed,
+                    leader_epoch: partition.leader_epoch,
+                    member: owners.get(&partition.id).copied(),
+                };
+                let track = earlier.remove(&partition.id);
+                let mut track = track.unwrap_or_else(|| Track::new(now, state.clone(), !is_first));
+                track.update(now, state, partition, topic_end);
+                self.tracks.insert(partition.id, track);
+            }
+        }
+    }
+}
+
+fn hash(text: &str) -> u64 {
+    std::hash::BuildHasher::hash_one(&foldhash::fast::FixedState::default(), text)
+}
+
+impl Track {
+    fn new(now: MonotonicMs, state: State, was_caught_up: bool) -> Track {
+        Track {
+            since: now,
+            was_caught_up,
+            moved_at: None,
+            unchanged_since: now,
+            unstable_since: None,
+            samples: VecDeque::new(),
+            state,
+            last_stable_offset: None,
+        }
+    }
+
+    fn update(&mut self, now: MonotonicMs, state: State, partition: &Partition, topic_end: i64) {
+        if state.committed != self.state.committed {
+            self.moved_at = Some(now);
+        }
+        if std::mem::replace(&mut self.state, state) != self.state {
+            self.unchanged_since = now;
+        }
+        let Some(backlog) = partition.backlog else {
+            return;
+        };
+        let stable = Some(backlog.last_stable_offset).filter(|it| *it < backlog.high_watermark);
+        if std::mem::replace(&mut self.last_stable_offset, stable) != stable {
+            self.unstable_since = stable.map(|_| now);
+        }
+        let sample = Sample {
+            at: now,
+            committed: partition.committed,
+            end: backlog.high_watermark.get(),
+            topic_end,
+        };
+        let is_due = self.samples.back().is_none_or(|last| {
+            now.ms_since(last.at) >= SAMPLE_INTERVAL_MS
+                && (last.committed, last.end) != (sample.committed, sample.end)
+        });
+        if is_due {
+            if self.samples.len() == SAMPLES_MAX {
+                self.samples.pop_front();
+            }
+            self.samples.push_back(sample);
+        }
+    }
+
+    /// Returns since when the committed offset has been the same.
+    pub(super) fn unmoved_since(&self) -> MonotonicMs {
+        self.moved_at.unwrap_or(self.since)
+    }
+
+    /// Returns a high watermark that the partition had reached `ms` before `now`.
+    pub(super) fn end_before(&self, now: MonotonicMs, ms: u64) -> Option<i64> {
+        let mut samples = self.samples.iter();
+        Some(samples.rfind(|sample| now.ms_since(sample.at) >= ms)?.end)
+    }
+}

@@ -1,0 +1,286 @@
+//! The causes that a broker has already told the client, in an error that the application may hide.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_access::{Operation, ResourceType};
+use ottla_stats::Diagnosis;
+use ottla_types::{Cause, GroupStatus};
+
+use crate::activity::{Connection, ErrorKind, GroupUse, RecentError};
+
+use super::{
+    evidence::{Evidence, STALL_MS},
+    text::{self, finding, stuck, warning},
+};
+
+/// A client opens its first connections within this time.
+const STARTUP_MS: u64 = 10_000;
+/// How long a refusal counts once the group has members again.
+const REFUSAL_MS: u64 = 120_000;
+/// The most connections that have named a group and whose other connections are looked up.
+const NAMING_MAX: usize = 16;
+
+/// An error, and the connection that got it.
+#[derive(Clone, Copy)]
+struct Refusal<'a> {
+    connection: &'a Connection,
+    recent: &'a RecentError,
+}
+
+impl Refusal<'_> {
+    fn client(&self) -> String {
+        text::client(&self.connection.client)
+    }
+
+    /// Returns the error code and its reason.
+    fn reason(&self) -> String {
+        let error = &self.recent.error;
+        match error.reason.as_str() {
+            "" => error.code.clone(),
+            reason => format!("{} ({reason})", error.code),
+        }
+    }
+
+    fn is_missing_topic(&self) -> bool {
+        // Only a topic that does not exist needs to be created automatically.
+        let kinds = [
+            ErrorKind::MissingTopic,
+            ErrorKind::Denied(Operation::Create),
+        ];
+        kinds.contains(&self.recent.error.kind)
+    }
+}
+
+/// A consumer of the group lacks an ACL.
+pub(super) fn access_denied(evidence: &Evidence<'_>) -> Option<Diagnosis> {
+    let mut refusals = refusals(evidence).into_iter();
+    refusals.find_map(|it| denial(evidence, it, GroupStatus::Stuck))
+}
+
+/// A client that has never been in the group lacks an ACL. Anybody can name a group, so this is
+/// only a warning, and only for a group without members.
+pub(super) fn stranger_denied(evidence: &Evidence<'_>) -> Option<Diagnosis> {
+    if evidence.live().next().is_some() {
+        return None;
+    }
+    let naming = evidence.clients.naming(evidence.group_id).iter();
+    let refusals = naming.flat_map(|connection| of_connection(connection));
+    let mut refusals = refusals.filter(|it| it.recent.error.topic().is_none());
+    refusals.find_map(|it| denial(evidence, it, GroupStatus::Warning))
+}
+
+fn denial(evidence: &Evidence<'_>, refusal: Refusal<'_>, status: GroupStatus) -> Option<Diagnosis> {
+    let error = &refusal.recent.error;
+    let ErrorKind::Denied(operation @ (Operation::Read | Operation::Describe)) = error.kind else {
+        return None;
+    };
+    let resource = error.resource()?;
+    let subject = match resource.kind {
+        ResourceType::Topic => format!("the topic {}", resource.name),
+        ResourceType::Group => "the group".to_owned(),
+        _ => return None,
+    };
+    let summary = format!(
+        "The {} was denied {operation} on {subject}, last {} ago.",
+        refusal.client(),
+        text::duration(evidence.age_ms(refusal.recent.last_at)),
+    );
+    let advice = format!(
+        "Allow its principal to READ {subject} with `ottla acl add`, and restart it if it has given \
+         up. `ottla cluster clients` shows the principal."
+    );
+    Some(Diagnosis {
+        other_topics: Vec::from_iter(error.topic().map(Arc::from)),
+        denied_principal: Some(refusal.connection.client.principal.clone()),
+        ..finding(status, Cause::AccessDenied, summary, advice)
+    })
+}
+
+/// The coordinator does not admit a consumer because of its settings.
+pub(super) fn join_refused(evidence: &Evidence<'_>) -> Option<Diagnosis> {
+    let mut refusals = refusals(evidence).into_iter();
+    let refusal = refusals.find(|it| it.recent.error.kind == ErrorKind::JoinRefused)?;
+    let summary = format!(
+        "The {} cannot join the group: {}.",
+        refusal.client(),
+        refusal.reason()
+    );
+    let advice = "Give it the same group.protocol and partition.assignment.strategy as the other \
+        members, and a session.timeout.ms within the broker's group.min.session.timeout.ms and \
+        group.max.session.timeout.ms.";
+    let status = match evidence.live().next() {
+        Some(_) => GroupStatus::Warning,
+        None => GroupStatus::Stuck,
+    };
+    Some(finding(status, Cause::JoinRefused, summary, advice))
+}
+
+/// The group subscribes to a topic that does not exist. Most classic consumers do not even join
+/// before one of their topics exists, so their metadata requests are the only evidence.
+pub(super) fn missing_topic(evidence: &Evidence<'_>) -> Option<Diagnosis> {
+    let advice = "Correct the name in the consumer, or create the topic.";
+    let refusals = refusals(evidence);
+    let asked = refusals.iter().filter(|it| it.is_missing_topic());
+    let asked = asked.filter_map(|it| it.recent.error.topic());
+    let subscribed = evidence.group.and_then(|group| group.subscribed.as_ref());
+    let names = subscribed
+        .into_iter()
+        .flatten()
+        .map(|name| &**name)
+        .chain(asked);
+    let missing = BTreeSet::from_iter(names.filter(|name| !(evidence.topic_exists)(name)));
+    // Give a consumer that creates its topics the time to do so.
+    let mut live = evidence.live();
+    let settled = live.find(|it| evidence.age_ms(it.record.began_at) >= STARTUP_MS);
+    if missing.is_empty() {
+        let is_empty = subscribed?.is_empty() && evidence.group?.has_consumers();
+        let summary = format!(
+            "The subscription of the {} matches no topic.",
+            settled?.name()
+        );
+        let advice = "Correct its pattern, or create the topic. The pattern must match the whole \
+            name of a topic that the consumer may describe.";
+        return is_empty.then(|| warning(Cause::MissingTopic, summary, advice));
+    }
+    let client = match refusals.iter().find(|it| it.is_missing_topic()) {
+        Some(refusal) if evidence.live().next().is_none() => refusal.client(),
+        _ => settled?.name(),
+    };
+    let (noun, verb) = match missing.len() {
+        1 => ("topic", "does"),
+        _ => ("topics", "do"),
+    };
+    let names = text::list(missing.iter().map(|name| format!("{name:.249}")));
+    let summary = format!("The {client} asks for the {noun} {names}, which {verb} not exist.");
+    let reads_others = settled.is_some() && !evidence.partitions.is_empty();
+    let status = if reads_others {
+        GroupStatus::Warning
+    } else {
+        GroupStatus::Stuck
+    };
+    Some(Diagnosis {
+        other_topics: missing.into_iter().map(Arc::from).collect(),
+        ..finding(status, Cause::MissingTopic, summary, advice)
+    })
+}
+
+/// A member's fetches, offset lookups or acknowledgements keep failing.
+pub(super) fn fetch_refused(evidence: &Evidence<'_>) -> Option<Diagnosis> {
+    let mut stalled = evidence.waiting();
+    let is_stalled = stalled.any(|(_, track)| evidence.age_ms(track.unmoved_since()) >= STALL_MS);
+    let refusals = refusals(evidence).into_iter();
+    let mut recent = refusals.filter(|it| evidence.age_ms(it.recent.last_at) < REFUSAL_MS);
+    recent.find_map(|refusal| {
+        let client = refusal.client();
+        let is_current = is_stalled && evidence.age_ms(refusal.recent.last_at) < STALL_MS;
+        match refusal.recent.error.kind {
+            ErrorKind::FetchRefused if is_current => Some(stuck(
+                Cause::FetchRefused,
+                format!("The fetches of the {client} fail with {}.", refusal.reason()),
+                "See `ottla cluster health`, and the client's errors in `ottla cluster clients`.",
+            )),
+            ErrorKind::UnstableOffsets if is_current => Some(stuck(
+                Cause::OpenTransaction,
+                format!("The {client} cannot start, because an open transaction holds the group's offsets."),
+                super::offsets::TRANSACTION_ADVICE,
+            )),
+            ErrorKind::LockExpired if is_stalled || refusal.recent.count > 1 => Some(stuck(
+                Cause::SlowHandler,
+                format!(
+                    "The {client} acknowledges records after their lock has expired ({}), so they are delivered again.",
+                    text::counted(refusal.recent.count, "time"),
+                ),
+                "Lower max.poll.records, make the handler faster, or raise the group's \
+                 share.record.lock.duration.ms.",
+            )),
+            _ => None,
+        }
+    })
+}
+
+fn of_connection(connection: &Connection) -> impl Iterator<Item = Refusal<'_>> {
+    let errors = connection.errors.iter().rev();
+    errors.map(move |recent| Refusal { connection, recent })
+}
+
+/// Returns the errors that belong to the group's consumers and that nothing has superseded.
+fn refusals<'a>(evidence: &Evidence<'a>) -> Vec<Refusal<'a>> {
+    let mut refusals = Vec::new();
+    let has_members = evidence.live().next().is_some();
+    let sessions = evidence.sessions.iter();
+    let principals = BTreeSet::from_iter(sessions.map(|it| &it.client().principal));
+    let naming = evidence.clients.naming(evidence.group_id).iter().rev();
+    let naming = naming.filter(|connection| {
+        let is_owner = |group: &super::Group| group.owner == connection.client.tenant();
+        evidence.group.is_none_or(is_owner) || principals.contains(&connection.client.principal)
+    });
+    for connection in naming.take(NAMING_MAX) {
+        let mut own = Vec::from_iter(of_connection(connection));
+        if !has_members && !connection.sessions.iter().any(|it| it.commits.is_some()) {
+            own.extend(companions(evidence, connection).flat_map(of_connection));
+        }
+        refusals.extend(own.into_iter().filter(|it| is_unresolved(evidence, it)));
+    }
+    // An error about one of the group's own topics is its error on any connection of its clients.
+    let topics = BTreeSet::from_iter(evidence.partitions.iter().map(|it| &*it.topic));
+    let clients = BTreeSet::from_iter(evidence.sessions.iter().map(|it| it.client()));
+    for client in clients {
+        let connections = evidence.clients.connections(client).iter();
+        let unnamed = connections.filter(|connection| connection.group == GroupUse::None);
+        refusals.extend(unnamed.flat_map(|it| of_connection(it)).filter(|it| {
+            it.recent
+                .error
+                .topic()
+                .is_some_and(|name| topics.contains(name))
+                && is_unresolved(evidence, it)
+        }));
+    }
+    refusals
+}
+
+/// Returns the other connections of the process that has opened `connection`, as far as the time of
+/// their opening tells. Returns none if a process with the same identity has named another group
+/// at that time.
+fn companions<'a>(
+    evidence: &Evidence<'a>,
+    connection: &'a Connection,
+) -> impl Iterator<Item = &'a Connection> + use<'a> {
+    let all = evidence
+        .clients
+        .connections(&connection.client)
+        .iter()
+        .copied();
+    let near = all.filter(|it| it.opened_at.0.abs_diff(connection.opened_at.0) < STARTUP_MS);
+    let is_clear = near
+        .clone()
+        .all(|it| [&connection.group, &GroupUse::None].contains(&&it.group));
+    near.filter(move |it| is_clear && it.group == GroupUse::None)
+}
+
+/// Returns whether the client has had no success since the error.
+fn is_unresolved(evidence: &Evidence<'_>, refusal: &Refusal<'_>) -> bool {
+    let RecentError { error, last_at, .. } = refusal.recent;
+    let client = &refusal.connection.client;
+    let partitions = evidence.partitions.iter();
+    let mut partitions = partitions
+        .filter(|it| Some(&*it.topic) == error.topic())
+        .peekable();
+    if partitions.peek().is_some() {
+        let mut readers = partitions
+            .take(NAMING_MAX)
+            .flat_map(|it| evidence.readers_of(client, it));
+        let has_fetched = readers.any(|reader| reader.reading.fetched_at > *last_at);
+        // One partition can fail while the others are read.
+        return !has_fetched || !matches!(error.kind, ErrorKind::Denied(_));
+    }
+    let Some(newest) = evidence.sessions.iter().rfind(|it| it.was_member()) else {
+        return true;
+    };
+    match (error.topic(), refusal.connection.closed_at) {
+        // A consumer with several topics joins without those that it cannot see.
+        (Some(_), None) => true,
+        _ if newest.record.began_at > *last_at && error.topic().is_none() => false,
+        (_, Some(closed_at)) if newest.record.began_at > closed_at => false,
+        _ => evidence.live().next().is_none() || evidence.age_ms(*last_at) < REFUSAL_MS,
+    }
+}

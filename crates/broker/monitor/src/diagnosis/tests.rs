@@ -1,0 +1,272 @@
+//! Scenarios in which the evidence is incomplete or misleading. `tests/features/diagnosis` has the
+//! causes themselves, with real clients.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, advance};
+
+use ottla_access::{Operation, Resource};
+use ottla_budget::Tenant;
+use ottla_coordinator::MemberState;
+use ottla_rpc::convert::partition_id;
+use ottla_types::{Cause, GroupState, GroupStatus, GroupType, LeaderEpoch, Offset, PartitionId};
+
+use super::*;
+use crate::{
+    activity::{
+        Activity, ActivityLog, ClientError, ClientIdentity, ErrorKind, Fetched, MemberEvent,
+    },
+    protocol::Backlog,
+};
+
+const JAVA: &str = "apache-kafka-java";
+const STEP: Duration = Duration::from_secs(5);
+const HOST: [u8; 4] = [10, 0, 0, 1];
+
+type Verdict = (GroupStatus, Option<Cause>);
+
+/// The group `g` of `User:app`, whose one partition ends at offset 1,000.
+struct World {
+    log: Arc<ActivityLog>,
+    group: Group,
+    partition: Partition,
+    history: History,
+    is_complete: bool,
+}
+
+fn id() -> PartitionId {
+    partition_id(&[7; 16], 0).unwrap()
+}
+
+fn fetch(connection: &Activity, offset: i64) {
+    let fetched = Fetched {
+        offset: Offset::new(offset),
+        has_records: offset < 1_000,
+        ..Fetched::without_offset(id())
+    };
+    connection.on_fetch(Instant::now(), [fetched].into_iter());
+}
+
+impl World {
+    fn new() -> World {
+        let end = Offset::saturating(1_000);
+        World {
+            log: Arc::default(),
+            group: Group {
+                kind: GroupType::Classic,
+                state: GroupState::Empty,
+                owner: Tenant::named("User:app"),
+                members: Some(Vec::new()),
+                subscribed: Some(["t".into()].into()),
+                untouched: [].into(),
+            },
+            partition: Partition {
+                id: id(),
+                topic: "t".into(),
+                committed: None,
+                backlog: Some(Backlog {
+                    log_start_offset: Offset::ZERO,
+                    last_stable_offset: end,
+                    high_watermark: end,
+                    log_end_offset: end,
+                    timestamp: Some(0),
+                }),
+                has_leader: true,
+                leader_epoch: LeaderEpoch::default(),
+            },
+            history: History::default(),
+            is_complete: true,
+        }
+    }
+
+    fn connect(&self, principal: &str, address: [u8; 4], software: &str) -> Activity {
+        let address = IpAddr::from(address);
+        self.log.open(ClientIdentity::new(
+            principal,
+            address,
+            "app",
+            [software, "1"],
+        ))
+    }
+
+    /// Makes a new connection the group's only member, `m`.
+    fn join(&mut self, software: &str) -> Activity {
+        let connection = self.connect("User:app", HOST, software);
+        let event = MemberEvent::Joined {
+            instance_id: None,
+            rebalance_timeout_ms: 300_000,
+            is_classic: true,
+        };
+        connection.on_member("g", "m", event);
+        self.group.state = GroupState::Stable;
+        self.group.members = Some(vec![MemberState {
+            member_id: "m".to_owned(),
+            rebalance_timeout_ms: 300_000,
+            partitions: Some(vec![id()]),
+            awaited_in: None,
+        }]);
+        connection
+    }
+
+    fn commit(&mut self, member: &Activity, offset: i64) {
+        self.partition.committed = Some(offset);
+        member.on_member("g", "m", MemberEvent::Committed(offset));
+    }
+
+    fn verdict(&mut self) -> Verdict {
+        let connections = self.log.select(|connection| Some(connection.clone()));
+        let partitions = std::slice::from_ref(&self.partition);
+        self.history
+            .update(self.log.now(), partitions, self.group.members());
+        let surroundings = Surroundings {
+            clients: &Clients::new(&connections),
+            is_complete: self.is_complete,
+            topic_exists: &|name| name == "t",
+        };
+        let evidence = Evidence::new(
+            "g",
+            Some(&self.group),
+            partitions,
+            &self.history,
+            surroundings,
+        );
+        let found = diagnose(&evidence).unwrap();
+        (
+            found.status.known().unwrap(),
+            found.cause.and_then(|it| it.known()),
+        )
+    }
+
+    /// Lets `member` send heartbeats, and runs `step` before each measurement. Returns the verdicts
+    /// without repetitions.
+    async fn watch(&mut self, member: &Activity, seconds: u64, step: impl Fn()) -> Vec<Verdict> {
+        let mut verdicts = Vec::new();
+        for _ in 0..seconds / STEP.as_secs() {
+            member.on_member("g", "m", MemberEvent::Heartbeat(None));
+            step();
+            verdicts.push(self.verdict());
+            advance(STEP).await;
+        }
+        verdicts.dedup();
+        verdicts
+    }
+}
+
+const UNKNOWN: Verdict = (GroupStatus::Unknown, None);
+const HANGS: Verdict = (GroupStatus::Stuck, Some(Cause::SlowHandler));
+
+#[tokio::test(start_paused = true)]
+async fn a_hang_is_unknown_again_after_the_coordinator_or_the_leader_has_moved() {
+    let mut world = World::new();
+    let member = world.join(JAVA);
+    fetch(&member, 0);
+    assert_eq!(world.watch(&member, 45, || ()).await, [UNKNOWN, HANGS]);
+    world.history = History::default();
+    assert_eq!(world.watch(&member, 45, || ()).await, [UNKNOWN, HANGS]);
+    world.partition.leader_epoch = LeaderEpoch::saturating(9);
+    assert_eq!(world.watch(&member, 45, || ()).await, [UNKNOWN, HANGS]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn missing_fetches_prove_nothing_while_a_broker_has_not_reported() {
+    let mut world = World::new();
+    let member = world.join(JAVA);
+    world.is_complete = false;
+    assert_eq!(world.watch(&member, 90, || ()).await, [UNKNOWN]);
+    world.is_complete = true;
+    assert_eq!(
+        world.verdict(),
+        (GroupStatus::Stuck, Some(Cause::NotFetching))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_fetches_from_another_address_or_with_long_waits_is_not_stuck() {
+    let mut world = World::new();
+    let member = world.join(JAVA);
+    let translated = world.connect("User:app", [10, 0, 0, 2], JAVA);
+    assert_eq!(
+        world.watch(&member, 90, || fetch(&translated, 1_000)).await,
+        [UNKNOWN]
+    );
+
+    let mut world = World::new();
+    let member = world.join(JAVA);
+    member.on_long_poll(Instant::now() + Duration::from_secs(120));
+    assert_eq!(world.watch(&member, 90, || ()).await, [UNKNOWN]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_partition_of_a_fetch_session_is_still_being_fetched() {
+    let mut world = World::new();
+    let member = world.join(JAVA);
+    world.partition.committed = Some(5);
+    fetch(&member, 1_000);
+    let empty_fetch = || member.on_fetch(Instant::now(), std::iter::empty());
+    assert_eq!(world.watch(&member, 90, empty_fetch).await, [UNKNOWN]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn librdkafka_hangs_only_if_it_has_broken_its_habit_of_committing() {
+    for (pause_s, first_commit, expected) in [(0, 40, HANGS), (0, 600, UNKNOWN), (60, 40, UNKNOWN)]
+    {
+        let mut world = World::new();
+        let member = world.join("librdkafka");
+        fetch(&member, 0);
+        let prefetch = || fetch(&member, 1_000);
+        world.watch(&member, pause_s, prefetch).await;
+        world.commit(&member, first_commit);
+        let verdicts = world.watch(&member, 90, prefetch).await;
+        assert_eq!(
+            verdicts.last(),
+            Some(&expected),
+            "{pause_s} s, {first_commit}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stranger_cannot_make_a_group_stuck_or_hide_its_cause() {
+    let mut world = World::new();
+    let stranger = world.connect("User:stranger", HOST, JAVA);
+    let fail = || {
+        stranger.on_group("g");
+        for (kind, resource) in [
+            (ErrorKind::Denied(Operation::Read), Resource::group("g")),
+            (ErrorKind::Denied(Operation::Read), Resource::topic("t")),
+            (ErrorKind::MissingTopic, Resource::topic("none")),
+        ] {
+            stranger.on_error(ClientError::new(kind, "Api", "CODE", Some(resource), ""));
+        }
+        fetch(&stranger, 1_000);
+    };
+    fail();
+    assert_eq!(
+        world.verdict(),
+        (GroupStatus::Warning, Some(Cause::AccessDenied))
+    );
+    let member = world.join(JAVA);
+    fetch(&member, 0);
+    assert_eq!(world.watch(&member, 45, fail).await, [UNKNOWN, HANGS]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_denial_ends_with_the_next_fetch() {
+    let mut world = World::new();
+    let member = world.join(JAVA);
+    let kind = ErrorKind::Denied(Operation::Read);
+    member.on_error(ClientError::new(
+        kind,
+        "Fetch",
+        "CODE",
+        Some(Resource::topic("t")),
+        "",
+    ));
+    assert_eq!(
+        world.verdict(),
+        (GroupStatus::Stuck, Some(Cause::AccessDenied))
+    );
+    advance(STEP).await;
+    fetch(&member, 0);
+    assert_eq!(world.verdict(), UNKNOWN);
+}
