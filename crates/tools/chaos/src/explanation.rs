@@ -49,7 +49,10 @@ pub(crate) fn explain(recording: &Recording, outcome: &mut Outcome) {
         let partition = check.and_then(|check| find_mentioned(check, finding));
         if finding.severity > Severity::Note {
             story::tell(&timeline, finding, partition.as_ref());
-            finding.advice = finding.advice.take().or(advice::advise(&timeline, finding));
+            let is_stuck = matches!(finding.kind, FindingKind::Stuck | FindingKind::Behind);
+            let diagnosis = recording.stuck_groups.first().filter(|_| is_stuck).cloned();
+            let advice = finding.advice.take().or(diagnosis);
+            finding.advice = advice.or(advice::advise(&timeline, finding));
         }
         if finding.severity < Severity::Failure {
             finding.story.clear();

@@ -79,6 +79,9 @@ pub struct Recording {
     pub(crate) has_stopped_instances: bool,
     /// What the groups had left to consume when the application had stopped.
     pub(crate) backlogs: Vec<Backlog>,
+    /// Why the cluster found groups stuck before the application was stopped, with what to change.
+    #[serde(default)]
+    pub(crate) stuck_groups: Vec<String>,
     /// The groups that have never committed.
     pub(crate) uncommitted_groups: Vec<String>,
     /// The topics of each rule of `checks`, in the same order.

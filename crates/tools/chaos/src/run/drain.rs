@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_client::{Admin, IsolationLevel, TopicPartition};
+use ottla_client::{Admin, Cause, GroupStatus, IsolationLevel, TopicPartition};
 use ottla_records::batches;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,6 +18,7 @@ use crate::{
     clock::RunMs,
     diagnosis::progress::{self, Groups, Lifetime},
     error::{Context, Result},
+    fault::Round,
     finding::FindingKind,
     history::History,
     recording::{Backlog, IncidentKind, Injected, describe_backlogs},
@@ -106,6 +107,40 @@ pub(super) fn groups(engine: &Engine<'_>) -> Groups {
     engine
         .proxy
         .inspect(|history| progress::groups(history, &is_alive))
+}
+
+/// Returns the cluster's diagnosis of each of the application's groups that is stuck. If the run has
+/// restarted the application itself, the causes that restarts produce are left out.
+pub(super) async fn stuck_groups(engine: &Engine<'_>, rounds: &[Round]) -> Vec<String> {
+    let mut ids = engine.proxy.inspect(share_groups);
+    ids.extend(groups(engine).into_keys());
+    let ids = Vec::from_iter(ids.iter().take(SHOWN_MAX).map(String::as_str));
+    if ids.is_empty() {
+        return Vec::new();
+    }
+    let has_restarts = rounds
+        .iter()
+        .any(|round| round.application_fault().is_some());
+    let restart_causes = [Cause::CrashLoop, Cause::EndlessRebalances].map(Cause::name);
+    let response = engine.admin.diagnose_groups(Some(&ids)).await;
+    let diagnosed = response.map(|response| response.groups).unwrap_or_default();
+    let stuck = diagnosed.into_iter().filter(|group| {
+        let cause = group.cause.as_deref().unwrap_or_default();
+        *group.status == *GroupStatus::Stuck.name()
+            && !(has_restarts && restart_causes.contains(&cause))
+    });
+    let sentences = stuck.map(|group| {
+        format!(
+            "The group {} is stuck. {} {}",
+            group.group_id, group.summary, group.advice
+        )
+    });
+    sentences.collect()
+}
+
+fn share_groups(history: &History) -> BTreeSet<String> {
+    let peers = history.clients.iter();
+    peers.flat_map(|peer| peer.share_groups.clone()).collect()
 }
 
 /// Returns the groups that have never committed. Their progress is measured by the records that
@@ -322,14 +357,7 @@ pub(super) fn may_queue_records(engine: &Engine<'_>, known_topics: &[String]) ->
 /// Returns the start offsets of the share groups, as empty backlogs.
 async fn share_offsets(engine: &Engine<'_>) -> Result<Vec<Backlog>> {
     let mut found = Vec::new();
-    for group in engine.proxy.inspect(|history| {
-        BTreeSet::from_iter(
-            history
-                .clients
-                .iter()
-                .flat_map(|peer| peer.share_groups.clone()),
-        )
-    }) {
+    for group in engine.proxy.inspect(share_groups) {
         for offset in engine
             .admin
             .share_group_offsets(&group)

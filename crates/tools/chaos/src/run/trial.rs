@@ -151,8 +151,13 @@ impl Trial<'_> {
             return Ok(Work::Interrupted);
         }
         fed.transpose()?;
-        self.finish_work(is_healthy, audits, &recording.faults)
-            .await
+        let work = self
+            .finish_work(is_healthy, audits, &recording.faults)
+            .await?;
+        if is_healthy {
+            recording.stuck_groups = drain::stuck_groups(engine, &recording.rounds).await;
+        }
+        Ok(work)
     }
 
     /// Lets the application finish its work after the faults, unless it or the cluster has failed.
