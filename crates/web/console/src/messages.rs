@@ -4,15 +4,12 @@
 //! matches with a cursor, so the browser shows progress by continuing and cancels by stopping.
 
 mod browse;
-mod condition;
 mod cursor;
 mod dead_letter;
 mod decode;
 mod download;
-mod escapes;
 mod filter;
 mod merge;
-mod number;
 mod produce;
 mod resend;
 mod row;

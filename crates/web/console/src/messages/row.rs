@@ -3,7 +3,6 @@
 use super::{
     cursor::Cursor,
     decode::{Decoded, Decoder, Encoding, Part},
-    escapes,
     merge::Message,
     search::View,
 };
@@ -79,7 +78,7 @@ impl Cell {
         let mut text = format!("{:.chars_max$}", decoded.text);
         let is_truncated = text.len() < decoded.text.len();
         if decoded.encoding.is_json() {
-            text = escapes::readable(text);
+            text = ottla_search::readable_json(text);
         }
         Cell {
             encoding: decoded.encoding,

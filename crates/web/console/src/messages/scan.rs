@@ -6,12 +6,13 @@ use axum::http::StatusCode;
 use futures::future::join_all;
 use ottla_access::{Operation, Resource};
 use ottla_client::{Admin, AdminError, OffsetSpec, TopicPartition};
+use ottla_search::Filter;
 use tokio::time::Instant;
 
 use super::{
     cursor::Cursor,
     decode::Decoder,
-    filter::Filter,
+    filter::parse_filter,
     merge::{Fetch, Merge, Message, Step},
     search::{Order, TopicRequest},
 };
@@ -48,7 +49,7 @@ impl Scan {
         // error message.
         cx.require(Operation::Read, Resource::topic(topic))?;
         let admin = cx.admin();
-        let filter = Filter::new(search)?;
+        let filter = parse_filter(search)?;
         let mut whole = Cursor::default();
         let mut planned = Cursor::default();
         let mut failed = BTreeMap::new();

@@ -189,6 +189,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("ottla-bench", &["client"]),
     ("ottla-schema", &["types"]),
+    ("ottla-search", &["records"]),
     (
         "ottla-registry",
         &["tasks", "budget", "access", "schema", "client"],
@@ -197,7 +198,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-console",
         &[
             "tasks", "budget", "access", "schema", "client", "registry", "metadata", "records",
-            "security", "stats",
+            "search", "security", "stats",
         ],
     ),
     // Checks operation histories independently of the implementation.
@@ -315,6 +316,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "placement",
             "access",
             "schema",
+            "search",
             "security",
             "config",
         ],

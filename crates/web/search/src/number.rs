@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 
 /// A decimal number, normalized to `0.DIGITS * 10^exponent`, so that `800` equals `8.0e2`.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Number {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Number {
     /// How the number compares with zero.
     sign: Ordering,
     exponent: i64,
@@ -14,7 +14,7 @@ pub(super) struct Number {
 
 impl Number {
     /// Parses text such as `-40.58` or `1.0E7`. `NaN` and infinities are not numbers.
-    pub(super) fn parse(text: &str) -> Option<Number> {
+    pub(crate) fn parse(text: &str) -> Option<Number> {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let exponent: i32 = exponent.parse().ok()?;
@@ -44,7 +44,7 @@ impl Number {
         })
     }
 
-    pub(super) fn compare(&self, other: &Number) -> Ordering {
+    pub(crate) fn compare(&self, other: &Number) -> Ordering {
         let by_exponent = self.exponent.cmp(&other.exponent);
         let mut by_magnitude = by_exponent.then_with(|| self.digits.cmp(&other.digits));
         if self.sign == Ordering::Less {

@@ -2,7 +2,7 @@
 
 /// Replaces the JSON escape sequences of the `wanted` characters with those characters. Returns
 /// `None` if `data` has no backslash.
-pub(super) fn expand(mut data: &[u8], wanted: fn(char) -> bool) -> Option<Vec<u8>> {
+pub(crate) fn expand(mut data: &[u8], wanted: fn(char) -> bool) -> Option<Vec<u8>> {
     let mut plain = Vec::new();
     while let Some(at) = memchr::memchr(b'\\', data) {
         let (character, length) = escape(&data[at..]).unwrap_or(('\\', 1));
@@ -22,7 +22,8 @@ pub(super) fn expand(mut data: &[u8], wanted: fn(char) -> bool) -> Option<Vec<u8
 
 /// Returns equivalent JSON in which escaped letters and digits, such as `\u00f6`, are written out.
 /// Other characters stay escaped.
-pub(super) fn readable(json: String) -> String {
+#[must_use]
+pub fn readable_json(json: String) -> String {
     let expanded = expand(json.as_bytes(), char::is_alphanumeric);
     expanded
         .and_then(|bytes| String::from_utf8(bytes).ok())
@@ -63,7 +64,7 @@ mod tests {
             r#"Ö😀 "\u0041/ \ud83d \x \u00\"#.as_bytes()
         );
         assert_eq!(
-            readable(r"\u6771\n\u202e\\u6771".to_owned()),
+            readable_json(r"\u6771\n\u202e\\u6771".to_owned()),
             r"東\n\u202e\\u6771"
         );
     }

@@ -9,10 +9,10 @@ use memchr::memmem::Finder;
 use ottla_records::Record;
 use serde_json::value::RawValue;
 
-use super::number::Number;
+use crate::number::Number;
 
-/// Shown with every error of [`Condition::parse`].
-pub(super) const SYNTAX: &str = "Write one condition: a name such as customer.id, optionally \
+/// The syntax of a condition, to be shown with every error of [`Condition::parse`].
+pub const CONDITION_SYNTAX: &str = "Write one condition: a name such as customer.id, optionally \
     followed by =, !=, <, <=, > or >= and a value. Put a name or value with special characters in \
     double quotes, as in note=\"a=1 and b=2\".";
 
@@ -22,7 +22,8 @@ const OPERATOR_CHARACTERS: [char; 5] = ['=', '!', '<', '>', '~'];
 
 /// Why a filter is not understood.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-pub(super) enum SyntaxError {
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum SyntaxError {
     #[error("This operator needs a number on its right.")]
     NotANumber,
     #[error("The operator is not known.")]
@@ -46,12 +47,14 @@ pub(super) enum SyntaxError {
 }
 
 /// A condition on the headers or JSON fields that have one name.
-pub(super) struct Condition {
+#[derive(Clone, Debug)]
+pub struct Condition {
     /// The name of a header, or the path of a field with dots between its parts.
     name: String,
     test: Test,
 }
 
+#[derive(Clone, Debug)]
 enum Test {
     Exists,
     Equal(Literal),
@@ -65,6 +68,7 @@ enum Test {
 }
 
 /// The right side of `=` or `!=`.
+#[derive(Clone, Debug)]
 struct Literal {
     text: Box<Finder<'static>>,
     /// Set for an unquoted number, which also equals a JSON number in another notation.
@@ -73,7 +77,10 @@ struct Literal {
 
 impl Condition {
     /// Parses `NAME` or `NAME OPERATOR VALUE`.
-    pub(super) fn parse(text: &str) -> Result<Condition, SyntaxError> {
+    ///
+    /// # Errors
+    /// The text does not follow [`CONDITION_SYNTAX`].
+    pub fn parse(text: &str) -> Result<Condition, SyntaxError> {
         let (name, rest) = parse_name(text.trim())?;
         let rest = rest.trim_start();
         let value = rest.trim_start_matches(OPERATOR_CHARACTERS);
@@ -96,7 +103,7 @@ impl Condition {
         Ok(Condition { name, test })
     }
 
-    pub(super) fn matches_header(&self, record: &Record<'_>) -> bool {
+    pub(crate) fn matches_header(&self, record: &Record<'_>) -> bool {
         let values = || {
             let headers = record.headers.iter();
             let named = headers.filter(|header| header.key == self.name.as_bytes());
@@ -119,7 +126,7 @@ impl Condition {
         }
     }
 
-    pub(super) fn matches_json(&self, json: &[u8]) -> bool {
+    pub(crate) fn matches_json(&self, json: &[u8]) -> bool {
         let any_value = |test: &dyn Fn(&str) -> bool| {
             str::from_utf8(json).is_ok_and(|json| any_value_at(json.trim(), &self.name, 0, test))
         };
@@ -261,7 +268,7 @@ fn any_value_at(json: &str, path: &str, depth: usize, test: &dyn Fn(&str) -> boo
 }
 
 /// Returns whether `data` is `wanted`, or is a JSON string whose contents are `wanted`.
-pub(super) fn equals(data: &[u8], wanted: &[u8]) -> bool {
+pub(crate) fn equals(data: &[u8], wanted: &[u8]) -> bool {
     data == wanted
         || (data.starts_with(b"\"")
             && serde_json::from_slice::<String>(data).is_ok_and(|text| text.as_bytes() == wanted))
