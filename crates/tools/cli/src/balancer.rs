@@ -12,7 +12,7 @@ use crate::{
     items::or_dash,
     output::{Columns, print, print_json},
     session::Session,
-    text::{one_line, show_bytes, show_partitions},
+    text::{counted, one_line, show_bytes},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -77,7 +77,7 @@ fn check(status: &BalancerStatus) -> Outcome {
         let line = format!("{}-{}: {}", row.topic, row.partition, row.reason);
         eprintln!("ottla: {}", one_line(&line));
     }
-    Err(Failure::failed(format!("{} cannot move", show_partitions(status.blocked))).hint(
+    Err(Failure::failed(format!("{} cannot move", counted(status.blocked, "partition"))).hint(
         "the request stays in effect and continues when it can: see `ottla cluster balance --dry-run`",
     ))
 }
@@ -94,7 +94,7 @@ fn summary(status: &BalancerStatus) -> String {
             let waiting = waiting.map(|reason| format!("; {}", one_line(reason)));
             format!(
                 "{} moving, {planned} planned, {blocked} blocked; {bytes} to copy{}",
-                show_partitions(moving),
+                counted(moving, "partition"),
                 waiting.unwrap_or_default()
             )
         }
@@ -150,7 +150,7 @@ pub(crate) fn show(session: &Session, status: &BalancerStatus) -> Outcome {
     if status.unmanaged > 0 {
         text += &format!(
             "load balancing skips {} until `ottla cluster balance adopt`\n",
-            show_partitions(status.unmanaged)
+            counted(status.unmanaged, "partition")
         );
     }
     print(&text)

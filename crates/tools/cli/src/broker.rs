@@ -11,6 +11,7 @@ use crate::{
     items::parse_broker,
     output::Report,
     session::Session,
+    text::counted,
 };
 
 const EXAMPLES: &str = "\
@@ -130,7 +131,10 @@ async fn decommission(session: &Session, arguments: &DecommissionArguments) -> O
     ) {
         (false, _) => return Err(Failure::failed("the decommission was cancelled")),
         (true, false) if arguments.wait => return Err(Failure::failed("it still has replicas")),
-        (true, false) => format!("is being drained: {} replicas are left", row.replicas),
+        (true, false) => format!(
+            "is being drained: {} left",
+            counted(row.replicas, "replica")
+        ),
         (true, true) if is(BrokerCondition::Down) => "is drained".to_owned(),
         (true, true) => "is drained and can be stopped".to_owned(),
     };

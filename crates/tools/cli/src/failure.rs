@@ -203,9 +203,6 @@ const fn hint_for(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::NonEmptyGroup | ErrorCode::GroupSubscribedToTopic => {
             "stop the group's consumers first: `ottla group members` shows them"
         }
-        ErrorCode::UnknownMemberId => {
-            "the group has members: stop them first, `ottla group members` shows them"
-        }
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed

@@ -1,8 +1,7 @@
 //! Text helpers: escaping, base64, separators and byte sizes.
 
-use std::fmt::Display;
-
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+pub(crate) use ottla_chaos::counted;
 
 /// Escapes newlines and other control characters.
 pub(crate) fn one_line(text: &str) -> String {
@@ -74,14 +73,6 @@ pub(crate) fn show_bytes(bytes: u64) -> String {
         }
     }
     format!("{bytes} B")
-}
-
-/// Formats a count such as `1 partition` or `2 partitions`.
-pub(crate) fn show_partitions(count: impl Display) -> String {
-    match count.to_string().as_str() {
-        "1" => "1 partition".to_owned(),
-        count => format!("{count} partitions"),
-    }
 }
 
 /// Formats a broker's state with its flags, such as `up, maintenance`.

@@ -12,6 +12,7 @@ use crate::{
     arguments::Format,
     failure::Outcome,
     output::{Columns, print_json},
+    text::counted,
 };
 
 /// Fraction of the records scheduled by `--rate` that may remain unsent without a warning. It is
@@ -133,8 +134,8 @@ impl<'a> Summary<'a> {
         let arguments = self.arguments;
         if let Some(failure) = &report.failure {
             eprintln!(
-                "ottla: {} records failed; first error: {failure}",
-                report.failed
+                "ottla: {} failed; first error: {failure}",
+                counted(report.failed, "record")
             );
             if failure.contains(&ErrorCode::InvalidRecord.to_string()) {
                 eprintln!(

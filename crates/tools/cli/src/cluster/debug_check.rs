@@ -23,7 +23,7 @@ use crate::{
     output::{print, print_json},
     pattern::Pattern,
     session::Session,
-    text::one_line,
+    text::{counted, one_line},
     time::parse_duration,
     topic::{compacted_topics, describe_partitions, matching_topics},
 };
@@ -307,11 +307,11 @@ fn text(report: &Report) -> String {
         ));
     }
     text.push_str(&format!(
-        "{} partitions, {} replicas, {} batches: {} violations\n",
-        report.partitions,
-        report.replicas,
+        "{}, {}, {} batches: {}\n",
+        counted(report.partitions, "partition"),
+        counted(report.replicas, "replica"),
         report.batches,
-        report.violations.len()
+        counted(report.violations.len(), "violation")
     ));
     text
 }

@@ -4,7 +4,11 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 
-use crate::{items::or_dash, text::one_line, time::show_timestamp};
+use crate::{
+    items::or_dash,
+    text::{counted, one_line},
+    time::show_timestamp,
+};
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
@@ -168,9 +172,9 @@ impl Item<'_> {
             Item::Summary {
                 contents, problems, ..
             } => {
-                write!(out, "  {} items", contents.items)?;
+                write!(out, "  {}", counted(contents.items, "item"))?;
                 if let Some(records) = contents.records {
-                    write!(out, ", {records} records")?;
+                    write!(out, ", {}", counted(records, "record"))?;
                 }
                 if let Some((first, last)) = contents.first_offset.zip(contents.last_offset) {
                     write!(out, ", offsets {first} to {last}")?;
@@ -191,11 +195,11 @@ impl Batch {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         write!(
             out,
-            "  batch at {}: offsets {} to {}, {} records, {} bytes, epoch {}, {} {}, {}",
+            "  batch at {}: offsets {} to {}, {}, {} bytes, epoch {}, {} {}, {}",
             self.position,
             self.base_offset,
             self.last_offset,
-            self.records,
+            counted(self.records, "record"),
             self.size_bytes,
             self.leader_epoch,
             self.timestamp_type,

@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
-use ottla_client::{CommittedOffset, GroupType, ResetTarget, TopicPartition};
+use ottla_client::{
+    AdminError, CommittedOffset, ErrorCode, GroupType, ResetTarget, TopicPartition,
+};
 use serde::Serialize;
 
 use super::describe::{group_type, stored_offsets};
@@ -197,8 +199,15 @@ async fn execute(
     } else {
         session.admin.alter_group_offsets(group, offsets).await
     };
-    let results =
-        results.map_err(|error| Failure::from(error).context(format!("group {group}")))?;
+    let results = results.map_err(|error| match error {
+        // This is how a coordinator rejects the commit of a non-member while the group has members.
+        AdminError::Rejected(rejection) if rejection.code == ErrorCode::UnknownMemberId => {
+            let message = format!("group {group} has members, so no offset was reset");
+            let hint = format!("stop them first: `ottla group members {group}` shows them");
+            Failure::failed(message).hint(hint)
+        }
+        error => Failure::from(error).context(format!("group {group}")),
+    })?;
     for row in rows {
         let partition = TopicPartition::new(row.topic.as_str(), row.partition);
         if let Some(Err(rejection)) = results.get(&partition) {

@@ -6,6 +6,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
 use super::deliveries::DeliveryStats;
+use crate::text::counted;
 
 /// Delay before the progress bar appears, so that short runs show none.
 const SHOW_AFTER: Duration = Duration::from_secs(1);
@@ -41,7 +42,7 @@ impl Progress {
             0 => String::new(),
             _ => format!(", {failed} failed"),
         };
-        bar.set_message(format!("{} records{failed}", stats.delivered()));
+        bar.set_message(format!("{}{failed}", counted(stats.delivered(), "record")));
     }
 
     pub(super) fn end(&self) {

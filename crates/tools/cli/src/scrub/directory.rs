@@ -18,7 +18,7 @@ use crate::{
     arguments::Format,
     failure::{Failure, Outcome},
     output::{print, print_json},
-    text::{one_line, show_bytes},
+    text::{counted, one_line, show_bytes},
 };
 
 const BUFFER_BYTES: usize = 1 << 20;
@@ -230,10 +230,10 @@ fn text(report: &Report) -> String {
     for path in &report.set_aside {
         text.push_str(&format!("{}: quarantined as damaged\n", shown(path)));
     }
-    let segments = report.segments;
+    let segments = counted(report.segments, "segment");
     let damaged = report.damaged.len();
     text.push_str(&format!(
-        "{segments} segments, {}, {} batches: {damaged} damaged\n",
+        "{segments}, {}, {} batches: {damaged} damaged\n",
         show_bytes(report.bytes),
         report.batches
     ));

@@ -8,7 +8,7 @@ use ottla_client::{BalancerScope, ConfigResource};
 use super::select;
 use crate::{
     balancer::follow, confirm::Confirm, failure::Outcome, output::Report, session::Session,
-    text::show_partitions,
+    text::counted,
 };
 
 const EXAMPLES: &str = "\
@@ -64,9 +64,9 @@ pub(crate) async fn run(session: &Session, arguments: &AlterArguments) -> Outcom
         .await?;
     let mut report = Report::new(session.format);
     let done = if arguments.dry_run {
-        format!("would have {count} partitions")
+        format!("would have {}", counted(count, "partition"))
     } else {
-        format!("has {count} partitions")
+        format!("has {}", counted(count, "partition"))
     };
     for (name, result) in results {
         report.add(name, done.clone(), result);
@@ -83,7 +83,7 @@ async fn replicate(session: &Session, arguments: &AlterArguments, factor: i16) -
     if let count @ 1.. = shrinking.count() {
         let action = format!(
             "lower the replication factor to {factor} in {}",
-            show_partitions(count)
+            counted(count, "partition")
         );
         let mut weakened = Vec::new();
         for name in &names {

@@ -19,6 +19,7 @@ use crate::{
     items::{TopicSlice, numbers, parse_broker, parse_placement, show_ids},
     output::{Columns, Report, print, print_json},
     session::Session,
+    text::counted,
     time::parse_duration,
 };
 
@@ -179,7 +180,8 @@ async fn plan(session: &Session, arguments: &PlanArguments) -> Outcome {
         let factor = partitions[at].replication_factor;
         let count = brokers.len();
         return Err(Failure::usage(format!(
-            "{id} needs {factor} replicas but there are only {count} brokers"
+            "{id} needs {factor} replicas but has only {} to choose from",
+            counted(count, "broker")
         )));
     }
     let mut targets = Vec::from_iter(partitions.into_iter().map(|partition| partition.replicas));
@@ -263,10 +265,11 @@ async fn wait_for_completion(
             return Ok(());
         }
         if Instant::now() >= deadline {
-            return Err(
-                Failure::failed(format!("{left} partitions are still being reassigned"))
-                    .hint("the reassignments continue: see `ottla topic reassign list`"),
-            );
+            return Err(Failure::failed(format!(
+                "still reassigning {}",
+                counted(left, "partition")
+            ))
+            .hint("the reassignments continue: see `ottla topic reassign list`"));
         }
         sleep(POLL_INTERVAL).await;
     }
