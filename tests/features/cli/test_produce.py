@@ -59,6 +59,17 @@ def test_produce_works_with_every_acks_setting_and_compression_codec(cli: Cli) -
     equal(len(cli.lines(topic)), expected, "records")
 
 
+def test_json_input_and_whole_files_keep_their_bytes(cli: Cli, tmp_path: Path) -> None:
+    topic = cli.topic("exact", 1)
+    values = ['{"z":1, "price":10.10,"wei":123456789012345678901}', '{\n  "id": 4\n}\n', ""]
+    done = cli.run("produce", topic, "-i", "json", "-k", "k", stdin=f'{{"value":{values[0]}}}')
+    contains(done.err, ["1 record ("], "the summary")
+    (tmp_path / "order.json").write_text(values[1])
+    cli.run("produce", topic, "-i", "file", "-k", "k", tmp_path / "order.json", "-", stdin=values[2])
+    records = map(json.loads, cli.lines(topic, "-o", "json"))
+    equal([(record["key"], record["value"]) for record in records], [("k", value) for value in values], "records")
+
+
 def test_binary_records_survive_base64_and_json(cli: Cli) -> None:
     topic, copy = cli.topic("binary", 1), cli.topic("copy")
     cli.run("produce", topic, "--base64", "-K", ":", stdin="AP8=:AAECCg==\n")

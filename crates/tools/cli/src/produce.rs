@@ -18,7 +18,7 @@ use tokio::{sync::mpsc, time::Instant};
 use self::{
     deliveries::{DeliveryStats, InFlight},
     encode::Encoding,
-    input::Line,
+    input::{Line, Unit},
     progress::Progress,
     record::LineParser,
     sink::Sink,
@@ -31,7 +31,7 @@ use crate::{
     output::print_json,
     session::{Session, client_config},
     signals::Signals,
-    text::{parse_separator, show_bytes},
+    text::{counted, parse_separator, show_bytes},
     time::parse_duration,
     topic::named_topics,
 };
@@ -41,6 +41,8 @@ Examples:
   seq 1000 | ottla produce orders
   ottla produce orders --key-separator : <<< '42:a value with a key'
   ottla produce orders --header source=import --compression zstd lines.txt more.txt
+  ottla produce orders --key o-4 --input file order.json
+      send the file as one record
   ottla produce orders --input json <<< '{\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"}}'
   ottla consume orders -o json --from-beginning --until-end | ottla produce copy --input json
   ottla produce orders --value-schema orders-value <<< '{\"id\":1}'
@@ -48,7 +50,8 @@ Examples:
       read_committed consumers receive either all lines or none
 
 JSON input has one object per line: key, value (or key_base64, value_base64), headers, partition, \
-timestamp (milliseconds since 1970, or a date with a time). A null value is a tombstone.
+timestamp (milliseconds since 1970, or a date with a time). A string stands for its contents, \
+and other JSON is sent exactly as it is written. A null value is a tombstone.
 
 Exit code 1 if any record was not acknowledged; 130 after an interrupt.";
 
@@ -69,14 +72,14 @@ pub struct ProduceArguments {
     /// Files to read instead of standard input; `-` is standard input
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Format of each input line
+    /// Format of the input
     #[arg(long, short = 'i', value_enum, default_value_t = Input::Value)]
     input: Input,
     /// Split each line into key and value at the first occurrence of this text; `\t` is a tab
     #[arg(long, short = 'K', value_name = "TEXT", value_parser = parse_separator)]
     key_separator: Option<String>,
     /// Use this key for every record
-    #[arg(long, conflicts_with = "key_separator")]
+    #[arg(long, short = 'k', conflicts_with = "key_separator")]
     key: Option<String>,
     /// Add this header to every record (repeatable)
     #[arg(long = "header", short = 'H', value_name = "KEY=VALUE", value_parser = parse_pair)]
@@ -117,10 +120,21 @@ pub struct ProduceArguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Input {
-    /// The value, or key and value with --key-separator
+    /// Each line is a value, or a key and a value with --key-separator
     Value,
-    /// A JSON object
+    /// Each line is a JSON object
     Json,
+    /// Each file, or all of standard input, is one value
+    File,
+}
+
+impl Input {
+    const fn unit(self) -> Unit {
+        match self {
+            Input::Value | Input::Json => Unit::Line,
+            Input::File => Unit::File,
+        }
+    }
 }
 
 impl ProduceArguments {
@@ -140,7 +154,11 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
         .load(&arguments.common.connection)
         .await?;
     let parser = LineParser::new(&arguments, encoders)?;
-    let mut input = input::start(&arguments.files, arguments.max_record_bytes)?;
+    let mut input = input::start(
+        &arguments.files,
+        arguments.input.unit(),
+        arguments.max_record_bytes,
+    )?;
     let transaction = arguments
         .transactional_id
         .as_ref()
@@ -233,7 +251,7 @@ impl Feed<'_> {
         let record = self.parser.record(&line.bytes).map_err(|reason| {
             let failure = Failure::failed(format!("{location}: {reason}"));
             match self.sink {
-                Sink::Plain(_) => failure.hint("the lines before it were delivered"),
+                Sink::Plain(_) => failure.hint("the records before it were delivered"),
                 Sink::Transaction(_) => failure,
             }
         })?;
@@ -328,9 +346,8 @@ fn report(arguments: &ProduceArguments, stats: &DeliveryStats, elapsed: Duration
     }
     let topic = &arguments.topic;
     let bytes = show_bytes(stats.bytes());
-    eprintln!(
-        "{delivered} records ({bytes}) delivered to {topic} in {seconds:.1} s, {failed} failed"
-    );
+    let records = counted(delivered, "record");
+    eprintln!("{records} ({bytes}) delivered to {topic} in {seconds:.1} s, {failed} failed");
     if stats.maybe_written() > 0 {
         let count = stats.maybe_written();
         eprintln!("  {count} of the failed records may still have been written");

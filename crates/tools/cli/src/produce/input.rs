@@ -24,6 +24,14 @@ const BUFFER_BYTES: usize = 256 * 1024;
 const ENCODED_FACTOR: usize = 6;
 const ENCODED_EXTRA: usize = 64 * 1024;
 
+/// The part of the input that becomes one record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Unit {
+    Line,
+    File,
+}
+
+/// The input of one record: a line without its newline, or a whole file.
 pub(crate) struct Line {
     pub(crate) location: String,
     pub(crate) bytes: Bytes,
@@ -49,7 +57,7 @@ struct Source {
 }
 
 /// Opens all inputs and starts the reader thread. A missing file fails before any record is sent.
-pub(crate) fn start(files: &[PathBuf], record_bytes_max: usize) -> Outcome<Input> {
+pub(crate) fn start(files: &[PathBuf], unit: Unit, record_bytes_max: usize) -> Outcome<Input> {
     let mut sources = Vec::new();
     if files.is_empty() {
         sources.push(standard_input()?);
@@ -68,7 +76,7 @@ pub(crate) fn start(files: &[PathBuf], record_bytes_max: usize) -> Outcome<Input
         .saturating_add(ENCODED_EXTRA);
     std::thread::Builder::new()
         .name("ottla-input".to_owned())
-        .spawn(move || read_all(sources, line_bytes_max, &sender))
+        .spawn(move || read_all(sources, unit, line_bytes_max, &sender))
         .map_err(|error| Failure::from(error).context("start reading"))?;
     Ok(Input { lines, size_bytes })
 }
@@ -99,12 +107,13 @@ fn open(path: &Path) -> Outcome<Source> {
     Ok(Source { name, file })
 }
 
-fn read_all(sources: Vec<Source>, line_bytes_max: usize, sender: &mpsc::Sender<Chunk>) {
+fn read_all(sources: Vec<Source>, unit: Unit, line_bytes_max: usize, sender: &mpsc::Sender<Chunk>) {
     let mut bytes_read = 0;
     for source in sources {
         let mut reader = Reader {
             name: source.name,
             reader: BufReader::with_capacity(BUFFER_BYTES, source.file),
+            unit,
             line_bytes_max,
             number: 0,
             failure: None,
@@ -130,6 +139,7 @@ fn read_all(sources: Vec<Source>, line_bytes_max: usize, sender: &mpsc::Sender<C
 struct Reader<R> {
     name: String,
     reader: BufReader<R>,
+    unit: Unit,
     line_bytes_max: usize,
     number: u64,
     /// A read error that is held back until the lines before it have been returned. Those lines are
@@ -147,7 +157,11 @@ impl<R: Read> Reader<R> {
         let mut lines = Vec::new();
         let mut bytes = 0;
         while bytes < CHUNK_BYTES && lines.len() < CHUNK_LINES {
-            let line = match self.line(bytes_read) {
+            let next = match self.unit {
+                Unit::Line => self.line(bytes_read),
+                Unit::File => self.whole_file(bytes_read),
+            };
+            let line = match next {
                 Ok(Some(line)) => line,
                 Ok(None) => break,
                 Err(failure) if lines.is_empty() => return Err(failure),
@@ -163,6 +177,29 @@ impl<R: Read> Reader<R> {
             }
         }
         Ok(lines)
+    }
+
+    /// Returns the whole input, even if it is empty, and `None` from then on.
+    fn whole_file(&mut self, bytes_read: &mut u64) -> Outcome<Option<Line>> {
+        if self.number > 0 {
+            return Ok(None);
+        }
+        self.number = 1;
+        let mut bytes = Vec::new();
+        let limit = u64::try_from(self.line_bytes_max).unwrap_or(u64::MAX);
+        let mut reader = Read::take(&mut self.reader, limit.saturating_add(1));
+        let read = reader.read_to_end(&mut bytes).map_err(|error| {
+            Failure::failed(error.to_string()).context(format!("read {}", self.name))
+        })?;
+        *bytes_read += read as u64;
+        if read > self.line_bytes_max {
+            return Err(Failure::failed(format!("{} is too long", self.name))
+                .hint("raise --max-record-bytes to allow larger records"));
+        }
+        Ok(Some(Line {
+            location: self.name.clone(),
+            bytes: bytes.into(),
+        }))
     }
 
     fn line(&mut self, bytes_read: &mut u64) -> Outcome<Option<Line>> {
@@ -202,6 +239,7 @@ mod tests {
         let mut reader = Reader {
             name: "test".to_owned(),
             reader: BufReader::new(text),
+            unit: Unit::Line,
             line_bytes_max,
             number: 0,
             failure: None,
@@ -235,6 +273,7 @@ mod tests {
         let mut reader = Reader {
             name: "test".to_owned(),
             reader: BufReader::new(&b"a\nb\n1234567890\nc\n"[..]),
+            unit: Unit::Line,
             line_bytes_max: 9,
             number: 0,
             failure: None,

@@ -1,13 +1,21 @@
 //! Parses input lines into producer records.
+//!
+//! A key, value or header in JSON input is never parsed and written again, so it keeps its bytes.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use ottla_client::ProducerRecord;
-use serde::{Deserialize, Deserializer, de::IgnoredAny};
-use serde_json::{Value, value::RawValue};
+use serde::{
+    Deserialize, Deserializer,
+    de::{IgnoredAny, MapAccess, SeqAccess, Visitor},
+};
+use serde_json::value::RawValue;
 
-use super::{Input, ProduceArguments, encode::Encoders};
+use super::{
+    Input, ProduceArguments,
+    encode::{Encoder, Encoders},
+};
 use crate::{
     failure::{Failure, Outcome},
     text::from_base64,
@@ -100,26 +108,27 @@ impl LineParser {
 
     fn read_json(&self, line: &Bytes, record: &mut ProducerRecord) -> Result<(), String> {
         let object: Object = serde_json::from_slice(line).map_err(|error| error.to_string())?;
-        let key = object
-            .key
-            .map(|key| field_value(&key, self.encoders.key.is_some()))
-            .transpose()?;
-        let value = object
-            .value
-            .map(|value| field_value(&value, self.encoders.value.is_some()))
-            .transpose()?;
+        let key = decode_field(
+            object.key.as_deref(),
+            object.key_base64.as_deref(),
+            "key",
+            self.encoders.key.as_ref(),
+        )?;
         // A key in the JSON object overrides `--key`.
-        if let Some(key) = decode_field(key, object.key_base64.as_deref(), "key")? {
+        if let Some(key) = key {
             record.key = key;
         }
-        let value = decode_field(value, object.value_base64.as_deref(), "value")?;
+        let value = decode_field(
+            object.value.as_deref(),
+            object.value_base64.as_deref(),
+            "value",
+            self.encoders.value.as_ref(),
+        )?;
         record.value = value.ok_or("missing value; use null for a tombstone")?;
-        for (key, value) in object
-            .headers
-            .map(Headers::into_pairs)
-            .unwrap_or(Ok(Vec::new()))?
-        {
-            record.headers.push((key, value));
+        for header in object.headers.unwrap_or_default().0 {
+            let encoded = header.value_base64.as_deref();
+            let value = decode_field(header.value.as_deref(), encoded, "header", None)?;
+            record.headers.push((header.key, value.flatten()));
         }
         if let Some(partition) = object.partition
             && !self.repartition
@@ -165,15 +174,6 @@ fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     T::deserialize(deserializer).map(Some)
 }
 
-/// Parses the `key` or `value` of a JSON input line. If the field has a schema, returns its raw
-/// JSON text instead, so that the encoder sees the quotes and every digit of a number.
-fn field_value(json: &RawValue, has_schema: bool) -> Result<Value, String> {
-    match json.get() {
-        text if has_schema && text != "null" => Ok(text.into()),
-        text => serde_json::from_str(text).map_err(|error| error.to_string()),
-    }
-}
-
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Timestamp {
@@ -181,50 +181,64 @@ enum Timestamp {
     Text(String),
 }
 
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Headers {
-    List(Vec<Header>),
-    Map(BTreeMap<String, Value>),
-}
+/// The headers in the order of the input: a list of [`Header`]s, or an object of names and values.
+#[derive(Default)]
+struct Headers(Vec<Header>);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Header {
     key: String,
     #[serde(default, deserialize_with = "present")]
-    value: Option<Value>,
+    value: Option<Box<RawValue>>,
     value_base64: Option<String>,
 }
 
-impl Headers {
-    fn into_pairs(self) -> Result<Vec<(String, Option<Bytes>)>, String> {
-        match self {
-            Headers::Map(map) => {
-                let pairs = map.into_iter().map(|(key, value)| (key, json_bytes(value)));
-                Ok(pairs.collect())
-            }
-            Headers::List(list) => list
-                .into_iter()
-                .map(|header| {
-                    let encoded = header.value_base64.as_deref();
-                    let value = decode_field(header.value, encoded, "header")?;
-                    Ok((header.key, value.flatten()))
-                })
-                .collect(),
+// An untagged enum cannot hold a `RawValue`, and a map would sort the names and drop repeated ones.
+impl<'de> Deserialize<'de> for Headers {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Headers, D::Error> {
+        deserializer.deserialize_any(Headers::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Headers {
+    type Value = Headers;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list or an object of headers")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Headers, A::Error> {
+        while let Some(header) = list.next_element()? {
+            self.0.push(header);
         }
+        Ok(self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<Headers, A::Error> {
+        while let Some((key, value)) = object.next_entry()? {
+            self.0.push(Header {
+                key,
+                value: Some(value),
+                value_base64: None,
+            });
+        }
+        Ok(self)
     }
 }
 
 /// Decodes a field given either as JSON or as base64. Returns `None` if both are absent.
 fn decode_field(
-    text: Option<Value>,
+    json: Option<&RawValue>,
     encoded: Option<&str>,
     name: &str,
+    encoder: Option<&Encoder>,
 ) -> Result<Option<Option<Bytes>>, String> {
-    match (text, encoded) {
+    match (json, encoded) {
         (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 are mutually exclusive")),
-        (Some(value), None) => Ok(Some(json_bytes(value))),
+        (Some(json), None) => json_bytes(json, encoder)
+            .map(Some)
+            .map_err(|error| format!("{name}: {error}")),
         (None, Some(encoded)) => {
             let decoded = from_base64(encoded.as_bytes());
             let decoded = decoded.map_err(|reason| format!("{name}_base64: {reason}"))?;
@@ -234,13 +248,16 @@ fn decode_field(
     }
 }
 
-/// Converts a JSON value to bytes: strings verbatim, null to `None`, anything else to compact JSON.
-fn json_bytes(value: Value) -> Option<Bytes> {
-    match value {
-        Value::Null => None,
-        Value::String(text) => Some(text.into()),
-        other => Some(other.to_string().into()),
-    }
+/// Returns `None` for null, the contents of a string, and any other JSON as it was written. A
+/// string keeps its quotes for an `encoder`, which reads JSON.
+fn json_bytes(json: &RawValue, encoder: Option<&Encoder>) -> serde_json::Result<Option<Bytes>> {
+    Ok(match json.get() {
+        "null" => None,
+        text if text.starts_with('"') && encoder.is_none() => {
+            Some(serde_json::from_str::<String>(text)?.into())
+        }
+        text => Some(Bytes::copy_from_slice(text.as_bytes())),
+    })
 }
 
 fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
@@ -320,7 +337,7 @@ mod tests {
         let headers = [("a".to_owned(), Some("1".into())), ("a".to_owned(), None)];
         assert_eq!(record.headers, headers);
         let record = read(&json(), r#"{"value":{"b":[1, null]},"headers":{"h":"x"}}"#).unwrap();
-        assert_eq!(record.value, Some(r#"{"b":[1,null]}"#.into()));
+        assert_eq!(record.value, Some(r#"{"b":[1, null]}"#.into()));
         assert_eq!(record.headers, [("h".to_owned(), Some("x".into()))]);
         let record = read(
             &json(),
@@ -328,6 +345,27 @@ mod tests {
         )
         .unwrap();
         assert_eq!((record.value, record.timestamp), (None, Some(1000)));
+    }
+
+    #[test]
+    fn json_input_keeps_the_bytes_of_keys_values_and_headers() {
+        for text in [
+            r#"{"z":1, "price":10.10,"wei":123456789012345678901,"z":"\u00f6"}"#,
+            "1E400",
+            "-0.0",
+        ] {
+            let object = format!(r#"{{"z":{text},"a":{text},"z":{text}}}"#);
+            let list = ["z", "a", "z"].map(|key| format!(r#"{{"key":"{key}","value":{text}}}"#));
+            for headers in [object, format!("[{}]", list.join(","))] {
+                let line = format!(r#"{{"key": {text} ,"value":{text},"headers":{headers}}}"#);
+                let record = json().record(&line.into()).unwrap();
+                let bytes = Some(Bytes::from(text));
+                assert_eq!(record.key, bytes);
+                assert_eq!(record.value, bytes);
+                let expected = ["z", "a", "z"].map(|key| (key.to_owned(), bytes.clone()));
+                assert_eq!(record.headers, expected);
+            }
+        }
     }
 
     #[test]
