@@ -1,6 +1,8 @@
 """Tests of `ottla consume`."""
 
 import json
+import os
+import pty
 import signal
 import subprocess
 import time
@@ -39,6 +41,47 @@ def test_consume_starts_at_the_chosen_offset_or_time(cli: Cli) -> None:
         equal(found, expected, f"{arguments}")
     done = cli.run("consume", topic, "--until-end", "--offset", 11, code=3)
     contains(done.err, ["out of range", "ottla topic offsets"], str(done))
+
+
+def test_filters_and_last_select_records_of_all_partitions(cli: Cli) -> None:
+    topic = cli.topic("filter")
+    start_ms = int(time.time() - 600) * 1000
+    records = [
+        dict(key=f"k{n % 10}", value={"amount": n * 100}, headers={"n": n}, partition=n % 3, timestamp=start_ms + n)
+        for n in range(30)
+    ]
+    # The transaction's markers take the last offset of each partition.
+    cli.run("produce", topic, "-i", "json", "--transactional-id", topic, stdin="\n".join(map(json.dumps, records)))
+
+    def found(*arguments: object) -> list[int]:
+        lines = cli.run("consume", topic, "-e", "-o", "embedded-json", *arguments).out.splitlines()
+        return [json.loads(line)["value"]["amount"] // 100 for line in lines]
+
+    equal(found("--last", 4), [26, 27, 28, 29], "the last records")
+    equal(found("--last", 4, "-n", 1), [26], "the first of them")
+    equal(found("--last", 2, "--key", "k1"), [11, 21], "the last matches")
+    equal(found("--last", 99, "--field", "amount>800", "--field", "amount<=1100"), [9, 10, 11], "fields")
+    equal(found("--from-beginning", "-H", "n=17", "-n", 1), [17], "a header")
+    equal(found("--from-beginning", "--contains", "2500"), [25], "text")
+    equal(sorted(found("--since", start_ms + 5, "--until", start_ms + 7)), [5, 6, 7], "times")
+    equal(sorted(found("--until", start_ms + 1)), [0, 1], "only an end")
+
+
+def test_consume_says_at_a_terminal_that_it_is_waiting(cli: Cli) -> None:
+    topic = cli.topic("wait")
+    cli.fill(topic, 7)
+    cases = {(): "waiting for new records; up to 7 are older, see --from-beginning", ("--last", 1): "new records"}
+    for arguments, expected in cases.items():
+        ours, theirs = pty.openpty()
+        with open(ours, "rb", buffering=0) as terminal:
+            running = cli.start("consume", topic, "--idle-timeout", "20s", *arguments, stderr=theirs)
+            os.close(theirs)
+            try:
+                line = terminal.readline().decode().strip()
+            finally:
+                running.terminate()
+                running.communicate(timeout=15)
+        equal(line.endswith(expected), True, line)
 
 
 def test_consume_reads_only_the_chosen_partitions(cli: Cli) -> None:

@@ -1,22 +1,31 @@
 //! `ottla consume`: prints records, starting at a given position or at a group's committed offsets.
 
 pub(crate) mod decode;
+mod filter;
 mod format;
+mod last;
 mod progress;
 pub(crate) mod reader;
+mod stall;
 mod start;
 mod template;
 
-use std::{io::Write as _, time::Duration};
+use std::{
+    io::{self, IsTerminal as _, Write as _},
+    time::Duration,
+};
 
 use clap::{Args, ValueEnum};
-use ottla_client::{Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, Polled};
+use ottla_client::{Consumer, ConsumerConfig, IsolationLevel, OffsetReset, Polled};
 use tokio::time::Instant;
 
 use self::{
-    decode::{Decoded, Decoder},
+    decode::Decoder,
+    filter::{FilterArguments, Selector},
     format::RecordFormat,
+    last::LastRecords,
     reader::{Reader, failure},
+    stall::StallTimer,
     start::{Plan, expand_patterns, plan},
     template::Template,
 };
@@ -37,8 +46,11 @@ Examples:
       print new records until Ctrl-C
   ottla consume orders --from-beginning --until-end
   ottla consume orders --last 10 --until-end -o key-value --key-separator ': '
-  ottla consume orders --since 2h -o json
-  ottla consume 'orders-*' -f '%t %p %o %k %s\\n'
+  ottla consume orders --since 2h --until 1h -o json
+  ottla consume orders --last 5 --key 17 --field 'amount>800' --until-end
+      the last five records that match
+  ottla consume orders -o embedded-json | jq .value.amount
+  ottla consume 'orders-*' -f '%D %t %p %o %k %s\\n'
   ottla consume orders --decode
   ottla consume orders --partition 0 --offset 1000 -n 1
   ottla consume orders payments --group billing
@@ -65,12 +77,12 @@ pub struct ConsumeArguments {
     /// Start at this offset in each partition
     #[arg(long, value_name = "OFFSET", group = "from", value_parser = clap::value_parser!(i64).range(0..))]
     offset: Option<i64>,
-    /// Start at this time, given as a timestamp or as an age such as `2h`
+    /// Print records from this time on, given as a timestamp or as an age such as `2h`
     #[arg(long, value_name = "TIME", group = "from", value_parser = parse_timestamp_or_age)]
     since: Option<i64>,
-    /// Start N offsets before the end of each partition
-    #[arg(long, value_name = "N", group = "from", value_parser = clap::value_parser!(i64).range(1..))]
-    last: Option<i64>,
+    /// Start with the last N matching records of all partitions together, oldest first
+    #[arg(long, value_name = "N", group = "from", value_parser = clap::value_parser!(u32).range(1..))]
+    last: Option<u32>,
     /// Consume only these partitions
     #[arg(long, short = 'p', value_name = "N", value_delimiter = ',', value_parser = parse_partition)]
     partition: Vec<i32>,
@@ -104,7 +116,7 @@ pub struct ConsumeArguments {
     #[arg(long, short = 'o', value_enum, default_value_t = Output::Value)]
     output: Output,
     /// Print each record by a template: %s value, %k key, %t topic, %p partition, %o offset,
-    /// %T timestamp, %h headers, %S and %K sizes, `\n` newline
+    /// %T timestamp, %D date and time, %h headers, %S and %K sizes, `\n` newline
     #[arg(long, short = 'f', value_name = "TEMPLATE", conflicts_with_all = ["output", "key_separator", "record_separator"])]
     format: Option<Template>,
     /// Separator between key and value; `\t` is a tab
@@ -123,6 +135,8 @@ pub struct ConsumeArguments {
     #[arg(long, conflicts_with = "base64")]
     decode: bool,
     #[command(flatten)]
+    filters: FilterArguments,
+    #[command(flatten)]
     registry: RegistryUrls,
 }
 
@@ -134,9 +148,24 @@ enum Output {
     KeyValue,
     /// One JSON object per record, with all fields; readable by `produce --input json`
     Json,
+    /// Like json, but a key or value that is a JSON object or array is not quoted; its line breaks
+    /// become spaces
+    EmbeddedJson,
 }
 
 impl ConsumeArguments {
+    /// Sets the options that `--until` implies.
+    fn apply_until(&mut self) {
+        if self.filters.until.is_some() {
+            self.until_end = true;
+            self.from_beginning |= !self.has_start();
+        }
+    }
+
+    const fn has_start(&self) -> bool {
+        self.from_beginning || self.offset.is_some() || self.since.is_some() || self.last.is_some()
+    }
+
     const fn isolation(&self) -> IsolationLevel {
         if self.read_committed {
             IsolationLevel::ReadCommitted
@@ -147,21 +176,25 @@ impl ConsumeArguments {
 }
 
 pub(crate) async fn run(mut arguments: ConsumeArguments) -> Outcome {
+    arguments.apply_until();
     let mut signals = Signals::new()?;
     let registry = arguments
         .decode
         .then(|| Registry::new(&arguments.registry, &arguments.connection));
-    let decoder = registry.transpose()?.map(Decoder::new);
+    let selector = Selector {
+        filter: arguments.filters.filter(arguments.since)?,
+        decoder: registry.transpose()?.map(Decoder::new),
+        prints_key: arguments.output != Output::Value || arguments.format.is_some(),
+    };
     let session = Session::with_format(&arguments.connection, Format::Table).await?;
     arguments.topics = expand_patterns(&session, &arguments.topics).await?;
     let plan = plan(&session, &arguments).await?;
     session.admin.close().await;
-    let mut consumer = Consumer::new(consumer_config(&arguments)?)
+    let consumer = Consumer::new(consumer_config(&arguments)?)
         .map_err(|error| Failure::usage(error.to_string()))?;
-    begin(&mut consumer, &arguments, &plan).await?;
     let mut reading = ConsumeLoop {
         format: RecordFormat::new(&arguments),
-        decoder,
+        selector,
         remaining: arguments.max_messages,
         last_record: Instant::now(),
         reader: Reader::new(consumer, arguments.group.is_some() && !arguments.no_commit),
@@ -201,10 +234,7 @@ fn consumer_config(arguments: &ConsumeArguments) -> Outcome<ConsumerConfig> {
         (None, _) if arguments.offset.is_some() => OffsetReset::None,
         (None, _) => OffsetReset::Earliest,
     };
-    let max = arguments
-        .max_messages
-        .and_then(|max| usize::try_from(max).ok());
-    config.poll_records_max = max.unwrap_or(POLL_RECORDS_MAX).clamp(1, POLL_RECORDS_MAX);
+    config.poll_records_max = POLL_RECORDS_MAX;
     Ok(config)
 }
 
@@ -225,7 +255,7 @@ struct ConsumeLoop {
     reader: Reader,
     plan: Plan,
     format: RecordFormat,
-    decoder: Option<Decoder>,
+    selector: Selector,
     /// Records remaining until `--max-messages` is reached.
     remaining: Option<u64>,
     last_record: Instant,
@@ -233,32 +263,77 @@ struct ConsumeLoop {
 
 impl ConsumeLoop {
     async fn all(&mut self) -> Outcome {
+        if let Some(count) = self.arguments.last {
+            self.print_last(count).await?;
+        }
+        begin(&mut self.reader.consumer, &self.arguments, &self.plan).await?;
         let mut bytes = Vec::new();
-        let mut advanced_at = Instant::now();
-        let mut last_positions = self.reader.consumer.positions();
+        let mut stall = StallTimer::start(self.arguments.connection.timeout);
+        let mut announces_wait = io::stderr().is_terminal();
         while !self.is_done() {
             let polled = self.reader.poll().await?;
             self.print(&polled, &mut bytes).await?;
             let is_all_printed = self.remaining != Some(0);
             self.reader.finish_poll(&polled, is_all_printed).await?;
-            // With `--until-end`, the remaining records are known to exist. If no position advances
-            // for `--timeout`, a broker must be failing.
+            if self.is_done() {
+                break;
+            }
             if self.arguments.until_end {
-                let positions = self.reader.consumer.positions();
-                if positions != last_positions || self.reader.consumer.assignment().is_empty() {
-                    advanced_at = Instant::now();
-                    last_positions = positions;
-                } else if advanced_at.elapsed() > self.arguments.connection.timeout
-                    && !self.is_done()
-                {
-                    return Err(
-                        Failure::failed("timed out before the end of all partitions")
-                            .hint("`ottla cluster health` shows whether their leaders are up"),
-                    );
-                }
+                stall.check(&self.reader.consumer)?;
+            } else if announces_wait && let Some(message) = self.waiting_message() {
+                eprintln!("ottla: {message}");
+                announces_wait = false;
             }
         }
         Ok(())
+    }
+
+    async fn print_last(&mut self, count: u32) -> Outcome {
+        let mut last = LastRecords {
+            reader: &mut self.reader,
+            selector: &mut self.selector,
+            format: &self.format,
+            timeout: self.arguments.connection.timeout,
+        };
+        let outputs = last.find(count, &self.plan.logs).await?;
+        let mut out = io::BufWriter::new(io::stdout().lock());
+        for output in outputs {
+            if self.remaining == Some(0) {
+                break;
+            }
+            out.write_all(&output)?;
+            self.remaining = self.remaining.map(|remaining| remaining - 1);
+        }
+        out.flush()?;
+        self.last_record = Instant::now();
+        Ok(())
+    }
+
+    /// Returns what to tell the user if the consumer is at the end of all its partitions.
+    fn waiting_message(&self) -> Option<String> {
+        let consumer = &self.reader.consumer;
+        let assigned = consumer.assignment();
+        let mut older = 0;
+        for partition in &assigned {
+            let end = match self.arguments.isolation() {
+                IsolationLevel::ReadCommitted => consumer.last_stable_offset(partition)?,
+                IsolationLevel::ReadUncommitted => consumer.high_watermark(partition)?,
+            };
+            if consumer.position(partition)? < end {
+                return None;
+            }
+            let start = self.plan.begin.get(partition).unwrap_or(&end);
+            older += start - consumer.log_start_offset(partition).unwrap_or(*start);
+        }
+        // Offsets give only an upper bound, because of compaction and transaction markers.
+        let advice = match older {
+            1 if self.plan.starts_at_end => "; 1 is older, see --from-beginning".to_owned(),
+            2.. if self.plan.starts_at_end => {
+                format!("; up to {older} are older, see --from-beginning")
+            }
+            _ => String::new(),
+        };
+        (!assigned.is_empty()).then(|| format!("waiting for new records{advice}"))
     }
 
     fn is_done(&self) -> bool {
@@ -283,36 +358,29 @@ impl ConsumeLoop {
         !assigned.is_empty() && assigned.iter().all(is_at_end)
     }
 
-    /// Prints records, and marks them as committable after the output has been flushed.
+    /// Prints the matching records, and marks them as committable after the output has been
+    /// flushed.
     async fn print(&mut self, polled: &Polled, bytes: &mut Vec<u8>) -> Outcome {
-        let wanted = self
-            .remaining
-            .and_then(|remaining| usize::try_from(remaining).ok());
-        let count = wanted.unwrap_or(usize::MAX).min(polled.records.len());
-        let records: &[ConsumerRecord] = polled.records.get(..count).unwrap_or_default();
-        if records.is_empty() {
+        if polled.records.is_empty() {
             return Ok(());
         }
         self.last_record = Instant::now();
         bytes.clear();
-        for record in records {
-            match &mut self.decoder {
-                None => self.format.write(record, Decoded::default(), bytes)?,
-                Some(decoder) => {
-                    let has_key =
-                        self.arguments.output != Output::Value || self.arguments.format.is_some();
-                    let (record, decoded) = decoder.decode(record, has_key).await?;
-                    self.format.write(&record, decoded, bytes)?;
-                }
+        let mut handled = 0;
+        for record in &polled.records {
+            if self.remaining == Some(0) {
+                break;
             }
+            if let Some((record, decoded)) = self.selector.select(record).await? {
+                self.format.write(&record, decoded, bytes)?;
+                self.remaining = self.remaining.map(|remaining| remaining - 1);
+            }
+            handled += 1;
         }
-        let mut out = std::io::stdout().lock();
+        let mut out = io::stdout().lock();
         out.write_all(bytes)?;
         out.flush()?;
-        self.reader.mark_printed(records);
-        self.remaining = self
-            .remaining
-            .map(|remaining| remaining.saturating_sub(count as u64));
+        self.reader.mark_printed(&polled.records[..handled]);
         Ok(())
     }
 }

@@ -58,7 +58,7 @@ struct JsonHeader<'a> {
 enum Field<'a> {
     Null,
     Text(&'a str),
-    Json(&'a RawValue),
+    Json(Box<RawValue>),
 }
 
 impl RecordFormat {
@@ -90,7 +90,7 @@ impl RecordFormat {
                 out.extend_from_slice(self.key_separator.as_bytes());
                 self.field(record.value.as_ref(), out);
             }
-            Output::Json => self.json(record, decoded, out)?,
+            Output::Json | Output::EmbeddedJson => self.json(record, decoded, out)?,
         }
         out.extend_from_slice(self.record_separator.as_bytes());
         Ok(())
@@ -105,10 +105,10 @@ impl RecordFormat {
     }
 
     fn json(&self, record: &ConsumerRecord, decoded: Decoded, out: &mut Vec<u8>) -> Outcome {
-        let (key, key_base64) = self.text_or_base64(record.key.as_ref(), decoded.key);
-        let (value, value_base64) = self.text_or_base64(record.value.as_ref(), decoded.value);
+        let (key, key_base64) = self.key_or_value(record.key.as_ref(), decoded.key);
+        let (value, value_base64) = self.key_or_value(record.value.as_ref(), decoded.value);
         let headers = record.headers.iter().map(|(key, value)| {
-            let (value, value_base64) = self.text_or_base64(value.as_ref(), false);
+            let (value, value_base64) = self.text_or_base64(value.as_ref());
             JsonHeader {
                 key: String::from_utf8_lossy(key),
                 value,
@@ -131,24 +131,39 @@ impl RecordFormat {
             .map_err(|error| Failure::failed(format!("write JSON: {error}")))
     }
 
-    /// Returns `(text, base64)` with exactly one set: base64 if it was requested or the field is
-    /// not valid UTF-8.
-    fn text_or_base64<'a>(
+    /// Like [`RecordFormat::text_or_base64`], but embeds the field if it is to be shown as JSON.
+    fn key_or_value<'a>(
         &self,
         field: Option<&'a Bytes>,
-        is_json: bool,
+        is_decoded: bool,
     ) -> (Option<Field<'a>>, Option<String>) {
+        let embeds = self.output == Output::EmbeddedJson && !self.is_base64;
+        // An embedded string or null could not be told from text or from a null field.
+        let is_nested = |bytes: &[u8]| matches!(bytes.trim_ascii_start(), [b'{' | b'[', ..]);
+        let json = field.filter(|bytes| is_decoded || (embeds && is_nested(bytes)));
+        match json.and_then(|bytes| json_on_one_line(bytes)) {
+            Some(json) => (Some(Field::Json(json)), None),
+            None => self.text_or_base64(field),
+        }
+    }
+
+    /// Returns `(text, base64)` with exactly one set: base64 if it was requested or the field is
+    /// not valid UTF-8.
+    fn text_or_base64<'a>(&self, field: Option<&'a Bytes>) -> (Option<Field<'a>>, Option<String>) {
         let Some(bytes) = field else {
             return (Some(Field::Null), None);
         };
-        if is_json && let Ok(json) = serde_json::from_slice(bytes) {
-            return (Some(Field::Json(json)), None);
-        }
         match std::str::from_utf8(bytes) {
             Ok(text) if !self.is_base64 => (Some(Field::Text(text)), None),
             _ => (None, Some(to_base64(bytes))),
         }
     }
+}
+
+/// Returns `None` unless `bytes` is valid JSON, which has line breaks only between tokens.
+fn json_on_one_line(bytes: &[u8]) -> Option<Box<RawValue>> {
+    let json: &RawValue = serde_json::from_slice(bytes).ok()?;
+    RawValue::from_string(json.get().replace(['\r', '\n'], " ")).ok()
 }
 
 #[cfg(test)]
@@ -208,15 +223,32 @@ mod tests {
     #[test]
     fn a_template_prints_the_fields_that_it_names() {
         let format = RecordFormat {
-            template: Some("%t/%p@%o %T %k(%K)=%s(%S) 5%%\\n".parse().unwrap()),
+            template: Some("%t/%p@%o %T %D %k(%K)=%s(%S) 5%%\\n".parse().unwrap()),
             ..format(Output::Value)
         };
         assert_eq!(
             text(&format, &record(None, Some(b"v"))),
-            "t/3@7 1000 NULL(-1)=v(1) 5%\n"
+            "t/3@7 1000 1970-01-01T00:00:01.000Z NULL(-1)=v(1) 5%\n"
         );
         for invalid in ["json", "%", "%x", "%v{hex}"] {
             assert!(invalid.parse::<Template>().is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn only_valid_objects_and_arrays_are_embedded_and_numbers_keep_their_digits() {
+        for (value, expected) in [
+            ("{\"z\":10.10,\n\"a\":1E400}\n", r#"{"z":10.10, "a":1E400}"#),
+            ("[\"a\nb\"]", r#""[\"a\nb\"]""#),
+            ("null", r#""null""#),
+            ("17", r#""17""#),
+        ] {
+            let record = record(None, Some(value.as_bytes()));
+            let line = text(&format(Output::EmbeddedJson), &record);
+            assert!(
+                line.ends_with(&format!("\"value\":{expected}}}\n")),
+                "{line}"
+            );
         }
     }
 

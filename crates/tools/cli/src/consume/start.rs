@@ -1,6 +1,6 @@
 //! Resolves the start and end offsets for `ottla consume`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use ottla_client::{IsolationLevel, OffsetSpec, TopicPartition};
 
@@ -15,10 +15,15 @@ use crate::{
 
 /// Start and end offsets of the partitions to consume.
 pub(super) struct Plan {
-    /// Start offsets; empty with `--group`, which uses the committed offsets.
+    /// Start offsets; empty with `--group`, which uses the committed offsets. With `--last`,
+    /// the end offsets, from which the command continues after the last records.
     pub(super) begin: BTreeMap<TopicPartition, i64>,
     /// End offsets at startup; empty without `--until-end`.
     pub(super) ends: BTreeMap<TopicPartition, i64>,
+    /// The offsets in which `--last` searches; empty without it.
+    pub(super) logs: BTreeMap<TopicPartition, Range<i64>>,
+    /// Whether neither an option nor a committed offset gives a start.
+    pub(super) starts_at_end: bool,
 }
 
 /// Replaces each glob or regular expression by the non-internal topics that match it.
@@ -57,17 +62,33 @@ pub(super) async fn plan(session: &Session, arguments: &ConsumeArguments) -> Out
     } else {
         BTreeMap::new()
     };
+    let mut starts_at_end = !arguments.has_start();
     let begin = match &arguments.group {
         Some(group) => {
             // Check that the group coordinator is reachable. The consumer itself would retry
             // forever without printing an error.
             let reached = session.admin.group_offsets(group, Some(&partitions)).await;
-            reached.map_err(|error| Failure::from(error).context(format!("group {group}")))?;
+            let committed =
+                reached.map_err(|error| Failure::from(error).context(format!("group {group}")))?;
+            starts_at_end &= committed.is_empty();
             BTreeMap::new()
         }
         None => begin(session, arguments, &partitions).await?,
     };
-    Ok(Plan { begin, ends })
+    let mut logs = BTreeMap::new();
+    if arguments.last.is_some() {
+        let first = query_offsets(session, &partitions, OffsetSpec::Earliest, isolation).await?;
+        for (partition, end) in &begin {
+            let first = first.get(partition).copied().unwrap_or(0);
+            logs.insert(partition.clone(), first..*end);
+        }
+    }
+    Ok(Plan {
+        begin,
+        ends,
+        logs,
+        starts_at_end,
+    })
 }
 
 async fn begin(
@@ -83,13 +104,6 @@ async fn begin(
         return query_offsets(session, partitions, OffsetSpec::Earliest, isolation).await;
     }
     let mut begin = query_offsets(session, partitions, OffsetSpec::Latest, isolation).await?;
-    if let Some(last) = arguments.last {
-        let first = query_offsets(session, partitions, OffsetSpec::Earliest, isolation).await?;
-        for (partition, offset) in &mut begin {
-            let first = first.get(partition).copied().unwrap_or(0);
-            *offset = offset.saturating_sub(last).max(first);
-        }
-    }
     if let Some(timestamp) = arguments.since {
         let spec = OffsetSpec::Timestamp(timestamp);
         let found = offsets_of(session, partitions, spec, isolation).await?;

@@ -5,9 +5,9 @@ use std::str::FromStr;
 use bytes::Bytes;
 use ottla_client::ConsumerRecord;
 
-use crate::text::parse_separator;
+use crate::{text::parse_separator, time::show_timestamp};
 
-const PLACEHOLDERS: &str = "svktpoTdhSVK%";
+const PLACEHOLDERS: &str = "svktpoTDdhSVK%";
 
 /// Text in which each `%` is followed by one of [`PLACEHOLDERS`].
 #[derive(Clone, Debug)]
@@ -17,8 +17,8 @@ impl FromStr for Template {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Template, String> {
-        let help = "use %s value, %k key, %t topic, %p partition, %o offset, %T timestamp, %h headers, \
-                    %S and %K sizes, or %%";
+        let help = "use %s value, %k key, %t topic, %p partition, %o offset, %T timestamp, \
+                    %D date and time, %h headers, %S and %K sizes, or %%";
         if !text.contains('%') {
             return Err(format!("there is no placeholder: {help}"));
         }
@@ -63,6 +63,7 @@ impl Template {
                 Some(b'p') => out.extend(record.partition.partition.to_string().bytes()),
                 Some(b'o') => out.extend(record.offset.to_string().bytes()),
                 Some(b'T' | b'd') => out.extend(record.timestamp.to_string().bytes()),
+                Some(b'D') => out.extend(show_timestamp(record.timestamp).bytes()),
                 Some(b'S' | b'V') => out.extend(size(&record.value).bytes()),
                 Some(b'K') => out.extend(size(&record.key).bytes()),
                 Some(b'h') => {
