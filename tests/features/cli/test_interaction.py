@@ -24,6 +24,21 @@ def test_a_deletion_without_a_terminal_needs_the_yes_option(cli: Cli) -> None:
         contains(cli.run(*line.split(), stdin="y\n", code=2).err, ["--yes"], line)
 
 
+def test_a_pattern_deletes_only_after_a_preview_and_never_an_internal_topic(cli: Cli) -> None:
+    stem = unique("pattern")
+    one, two, internal = f"{stem}-a", f"{stem}-b", f"_{stem}-c"
+    cli.run("topic create", one, two, internal, "-p", 1)
+    for name in (one, two):
+        cli.run("group reset-offsets", name, "--topic", name, "--to-earliest", "--execute")
+    pattern = f"*{stem}-?"
+    for noun in ("group", "topic"):
+        contains(cli.run(f"{noun} delete", pattern, code=2).err, [f"2 {noun}s ({one}, {two})", "--yes"], "the preview")
+        contains(cli.run(f"{noun} delete -y", one, f"{stem}-none*", code=3).err, [f"no {noun} matches"], "a typo")
+        equal(cli.run(f"{noun} delete -y", pattern).out, f"{one} deleted\n{two} deleted\n", noun)
+    equal(cli.json("topic delete --if-exists", f"_{stem}*"), [], "an internal topic")
+    cli.run("topic describe", internal)
+
+
 def test_commands_accept_format_templates_topic_patterns_client_properties_and_units(cli: Cli) -> None:
     topic = unique("short") + "x"
     cli.run("topic create", topic, "--partitions", 1, "--config", "retention.ms=7d")

@@ -11,13 +11,15 @@ use crate::{
     failure::{Failure, Outcome},
     items::{TopicSlice, show_slices},
     output::Report,
+    pattern::Selection,
     session::Session,
 };
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  ottla group delete billing shipping")]
+#[command(after_help = "Examples:\n  ottla group delete billing shipping\n  \
+    ottla group delete 'test-*'\n      list the matching groups, and ask for confirmation")]
 pub(crate) struct DeleteArguments {
-    /// Groups to delete
+    /// Group ids, globs or '/regexes/'
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
     #[command(flatten)]
@@ -25,13 +27,16 @@ pub(crate) struct DeleteArguments {
 }
 
 pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Outcome {
+    let list = async || Ok(session.admin.list_groups().await?.into_keys().collect());
+    let selection = Selection::expand(&arguments.groups, list).await?;
+    selection.require_matches("group")?;
     let action = format!(
         "delete {} with all committed offsets",
-        arguments.groups.join(", ")
+        selection.preview("group")
     );
     arguments.confirm.require(&action)?;
     let mut report = Report::new(session.format);
-    for group in &arguments.groups {
+    for group in &selection.names {
         let result = session.admin.delete_group(group).await;
         report.add(group, "deleted", result);
     }
@@ -193,8 +198,7 @@ pub(crate) async fn members(session: &Session, arguments: RemoveArguments) -> Ou
             MemberToRemove::Member(id) => id,
             MemberToRemove::Instance(id) => id,
         };
-        // Replace the usual hint for UNKNOWN_MEMBER_ID: here it only means that the member is
-        // already gone.
+        // Here UNKNOWN_MEMBER_ID only means that the member is already gone.
         let result = result.map_err(|rejection| match rejection.code {
             ottla_client::ErrorCode::UnknownMemberId => Failure::not_found("not in the group"),
             _ => rejection.into(),

@@ -10,6 +10,7 @@ use crate::{
     failure::{Failure, Outcome},
     items::{parse_config, parse_replicas, unique_pairs},
     output::Report,
+    pattern::Selection,
     session::Session,
 };
 
@@ -96,18 +97,24 @@ pub(crate) async fn run(session: &Session, arguments: CreateArguments) -> Outcom
     report.end()
 }
 
+const UNDELETE_NOTE: &str =
+    "`ottla topic undelete` works for file.delete.delay.ms, by default one minute";
+
 const DELETE_EXAMPLES: &str = "\
 Examples:
   ottla topic delete orders
-  ottla topic delete orders payments --if-exists";
+  ottla topic delete orders payments --if-exists
+  ottla topic delete 'test-*'
+      list the matching topics, and ask for confirmation";
 
 #[derive(Debug, Args)]
 #[command(after_help = DELETE_EXAMPLES)]
 pub(crate) struct DeleteArguments {
-    /// Exact names of the topics; patterns are not supported
+    /// Topic names, globs or '/regexes/'. A pattern never matches an internal topic, or any other
+    /// name that starts with `_`
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
-    /// Succeed if the topic does not exist
+    /// Succeed if a topic does not exist, or a pattern matches nothing
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
@@ -115,9 +122,24 @@ pub(crate) struct DeleteArguments {
 }
 
 pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Outcome {
-    let names: Vec<&str> = arguments.names.iter().map(String::as_str).collect();
+    let selection = Selection::expand(&arguments.names, async || {
+        let topics = session.admin.describe_topics(None).await?.topics;
+        // The broker does not flag every internal topic: `_schemas` is an ordinary topic to it.
+        let own = topics
+            .iter()
+            .filter(|(name, topic)| !topic.is_internal && !name.starts_with('_'));
+        Ok(own.map(|(name, _)| name.to_string()).collect())
+    })
+    .await?;
+    if !arguments.if_exists {
+        selection.require_matches("topic")?;
+    }
+    let names: Vec<&str> = selection.names.iter().map(String::as_str).collect();
+    if names.is_empty() {
+        return Report::new(session.format).end();
+    }
     if !arguments.confirm.is_given() {
-        confirm_deletion(session, &names, arguments.confirm).await?;
+        confirm_deletion(session, &selection, arguments.confirm).await?;
     }
     let results = session.admin.delete_topics(&names).await?;
     let mut report = Report::new(session.format);
@@ -132,9 +154,10 @@ pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Ou
     report.end()
 }
 
-async fn confirm_deletion(session: &Session, names: &[&str], confirm: Confirm) -> Outcome {
-    let action = format!("delete {} with all records", names.join(", "));
-    if names
+async fn confirm_deletion(session: &Session, selection: &Selection, confirm: Confirm) -> Outcome {
+    let action = format!("delete {} with all records", selection.preview("topic"));
+    if selection
+        .names
         .iter()
         .any(|name| name.starts_with("__") || *name == "_schemas")
     {
@@ -146,8 +169,7 @@ async fn confirm_deletion(session: &Session, names: &[&str], confirm: Confirm) -
         Err(AdminError::Request(RequestError::NotOttla { .. })) => {
             confirm.require(&format!("{action}, for good"))
         }
-        _ => confirm.ask(&format!(
-            "{action}; `ottla topic undelete` works for file.delete.delay.ms, by default one minute"
-        )),
+        _ if selection.has_matches => confirm.require(&format!("{action}; {UNDELETE_NOTE}")),
+        _ => confirm.ask(&format!("{action}; {UNDELETE_NOTE}")),
     }
 }
