@@ -28,6 +28,10 @@ def test_topics_are_created_listed_described_grown_and_deleted(cli: Cli) -> None
     for row in described["partitions"]:
         equal((len(row["isr"]), row["leader"] in row["replicas"], row["elr"]), (3, True, []), f"{row}")
     contains(cli.run("topic describe", one).out, [one, "retention.ms=3600000", "LAST-KNOWN-ELR"], "describe")
+    cli.fill(one, 4, "-p", 1)
+    (described,) = cli.json("topic describe", one)
+    logs = [(row["earliest"], row["latest"], row["size_bytes"] > 0) for row in described["partitions"]]
+    equal(logs, [(0, 0, False), (0, 4, True), (0, 0, False)], "offsets and sizes")
     cli.run("topic alter", one, "-p", 5)
     equal(len(cli.json("topic describe", one)[0]["partitions"]), 5, "after alter")
     cli.run("topic alter", one, "-p", 4, code=1)

@@ -52,7 +52,7 @@ pub struct TopicArguments {
 enum TopicCommand {
     /// List topics
     List(list::ListArguments),
-    /// Show the partitions and configs of topics
+    /// Show the partitions, offsets, sizes and configs of topics
     Describe(describe::DescribeArguments),
     /// Create topics
     Create(create::CreateArguments),

@@ -1,9 +1,13 @@
-//! `topic describe`: partitions and configs of topics.
+//! `topic describe`: partitions, offsets, sizes and configs of topics.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use clap::Args;
-use ottla_client::{ConfigResource, PartitionDescription, Topic, TopicPartition};
+use futures::future::join_all;
+use ottla_client::{
+    BrokerId, ConfigResource, IsolationLevel, OffsetSpec, PartitionDescription, Topic,
+    TopicPartition,
+};
 use serde::Serialize;
 
 use super::select::{self, Filters};
@@ -15,7 +19,7 @@ use crate::{
     output::{Columns, print, print_json},
     pattern::Pattern,
     session::Session,
-    text::one_line,
+    text::{one_line, show_bytes},
 };
 
 const EXAMPLES: &str = "\
@@ -23,6 +27,9 @@ Examples:
   ottla topic describe orders
   ottla topic describe 'orders-*' payments
   ottla topic describe --under-min-isr";
+
+/// How long to wait for offsets and sizes. The command must stay usable while a leader is down.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -53,27 +60,40 @@ struct Row {
     elr: Option<Vec<i32>>,
     last_known_elr: Option<Vec<i32>>,
     offline_replicas: Vec<i32>,
+    #[serde(flatten)]
+    log: LeaderLog,
     #[serde(skip)]
     cells: Vec<String>,
+}
+
+/// What the leader reports about its log. A field is `None` if the leader does not answer in time,
+/// or if the user may not see it.
+#[derive(Clone, Copy, Default, Serialize)]
+struct LeaderLog {
+    earliest: Option<i64>,
+    latest: Option<i64>,
+    size_bytes: Option<u64>,
 }
 
 pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Outcome {
     let mut filters = arguments.filters.clone();
     filters.topics.extend(arguments.names.iter().cloned());
     let topics = filters.topics(session).await?;
-    let (partitions, has_elr) = select::describe_partitions(session, &topics).await?;
+    let (mut partitions, has_elr) = select::describe_partitions(session, &topics).await?;
     let min_isr = if filters.under_min_isr {
         select::min_isr(session, &topics).await?
     } else {
         BTreeMap::new()
     };
+    partitions.retain(|partition, description| {
+        filters.keeps(description, min_isr.get(&partition.topic).copied())
+    });
+    let logs = leader_logs(session, &partitions).await;
     let mut rows: BTreeMap<Arc<str>, Vec<Row>> = BTreeMap::new();
     for (partition, description) in &partitions {
-        let min = min_isr.get(&partition.topic).copied();
-        if filters.keeps(description, min) {
-            let topic_rows = rows.entry(Arc::clone(&partition.topic)).or_default();
-            topic_rows.push(row(partition, description, has_elr));
-        }
+        let log = logs.get(partition).copied().unwrap_or_default();
+        let topic_rows = rows.entry(Arc::clone(&partition.topic)).or_default();
+        topic_rows.push(row(partition, description, log, has_elr));
     }
     let mut configs = config_overrides(session, &topics).await?;
     let mut described = Vec::new();
@@ -95,6 +115,49 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
         return Err(Failure::not_found("no topic matches"));
     }
     Ok(())
+}
+
+async fn leader_logs(
+    session: &Session,
+    partitions: &BTreeMap<TopicPartition, PartitionDescription>,
+) -> BTreeMap<TopicPartition, LeaderLog> {
+    let admin = session
+        .admin
+        .clone()
+        .timeout(session.timeout.min(LEADER_TIMEOUT));
+    let mut by_leader: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
+    for (partition, description) in partitions {
+        if let Some(leader) = description.leader {
+            by_leader.entry(leader).or_default().push(partition.clone());
+        }
+    }
+    let query = async |(leader, led): (BrokerId, Vec<TopicPartition>)| {
+        let offsets = |spec| {
+            let wanted = led.iter().map(|partition| (partition.clone(), spec));
+            admin.list_offsets(wanted.collect(), IsolationLevel::ReadUncommitted)
+        };
+        let (earliest, latest, dirs) = tokio::join!(
+            offsets(OffsetSpec::Earliest),
+            offsets(OffsetSpec::Latest),
+            admin.describe_log_dirs_of(leader, Some(&led)),
+        );
+        let dirs = dirs.unwrap_or_default();
+        Vec::from_iter(led.into_iter().map(|partition| {
+            let replica = dirs.iter().find_map(|dir| dir.replicas.get(&partition));
+            let log = LeaderLog {
+                earliest: earliest
+                    .get(&partition)
+                    .and_then(|found| found.as_ref().ok()?.offset),
+                latest: latest
+                    .get(&partition)
+                    .and_then(|found| found.as_ref().ok()?.offset),
+                size_bytes: replica.and_then(|replica| replica.size_bytes.try_into().ok()),
+            };
+            (partition, log)
+        }))
+    };
+    let logs = join_all(by_leader.into_iter().map(query)).await;
+    logs.into_iter().flatten().collect()
 }
 
 async fn config_overrides(
@@ -127,8 +190,13 @@ async fn config_overrides(
     Ok(found)
 }
 
-fn row(partition: &TopicPartition, description: &PartitionDescription, has_elr: bool) -> Row {
-    let candidates = |ids: &[ottla_client::BrokerId]| match ids {
+fn row(
+    partition: &TopicPartition,
+    description: &PartitionDescription,
+    log: LeaderLog,
+    has_elr: bool,
+) -> Row {
+    let candidates = |ids: &[BrokerId]| match ids {
         _ if !has_elr => "?".to_owned(),
         [] => "-".to_owned(),
         ids => show_ids(ids),
@@ -139,6 +207,9 @@ fn row(partition: &TopicPartition, description: &PartitionDescription, has_elr: 
             .leader
             .map_or_else(|| "none".to_owned(), |id| id.to_string()),
         or_dash(description.leader_epoch),
+        or_dash(log.earliest),
+        or_dash(log.latest),
+        or_dash(log.size_bytes.map(show_bytes)),
         show_ids(&description.replicas),
         show_ids(&description.isr),
         candidates(&description.eligible_leader_replicas),
@@ -150,13 +221,14 @@ fn row(partition: &TopicPartition, description: &PartitionDescription, has_elr: 
     ];
     Row {
         partition: partition.partition,
-        leader: description.leader.map(ottla_client::BrokerId::get),
+        leader: description.leader.map(BrokerId::get),
         leader_epoch: description.leader_epoch,
         replicas: numbers(&description.replicas),
         isr: numbers(&description.isr),
         elr: has_elr.then(|| numbers(&description.eligible_leader_replicas)),
         last_known_elr: has_elr.then(|| numbers(&description.last_known_elr)),
         offline_replicas: numbers(&description.offline_replicas),
+        log,
         cells,
     }
 }
@@ -185,6 +257,9 @@ fn show(session: &Session, described: &[Described]) -> Outcome {
             "PARTITION#",
             "LEADER#",
             "EPOCH#",
+            "EARLIEST#",
+            "LATEST#",
+            "SIZE#",
             "REPLICAS",
             "ISR",
             "ELR",
