@@ -5,11 +5,15 @@ import shlex
 import socket
 import subprocess
 import time
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from harness.assertions import contains, equal
 from harness.cli import Cli
+from harness.names import unique
+from harness.waiting import until
 
 pytestmark = pytest.mark.targets("kafka")
 
@@ -64,6 +68,7 @@ def test_invalid_arguments_are_usage_errors(cli: Cli) -> None:
         "group reset-offsets g --topic t", "group reset-offsets g --to-latest",
         "group reset-offsets g --topic t --to-latest --to-earliest", "config set topic/t", "config set t a=b",
         "consume", "consume t --last 0", "consume t --group g --offset 1", "produce t --acks 2", "dump-log",
+        "consume t --group g --key k", "consume t --field a>b", "consume t --since 1m --until 1h",
         "topic list -o xml", "topic list --topic /(/", "topic list -b :9092",
         "bench", "bench produce --rate 0", "bench produce --topic t -p 3", "bench replay --in-flight 1001",
     ):
@@ -98,10 +103,40 @@ def test_the_cli_reports_an_unresponsive_server(cli: Cli) -> None:
 def test_completion_scripts_are_generated(cli: Cli) -> None:
     for shell in ("bash", "zsh", "fish", "elvish", "powershell"):
         script = cli.run("completion", shell).out
-        contains(script, ["describe-partition", "bootstrap-server"], shell)
+        contains(script, ["OTTLA_COMPLETE", "ottla"], shell)
     script = f'source <({cli.binary} completion bash) && complete -p ottla'
     done = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=False)
     contains(done.stdout, ["ottla"], done.stderr)
+
+
+def test_bash_completes_commands_topics_and_groups(cli: Cli, tmp_path: Path) -> None:
+    topic, group = cli.topic("complete", 1), unique("complete")
+    cli.run("group reset-offsets", group, "--topic", topic, "--to-earliest", "--execute")
+    (tmp_path / "ottla").symlink_to(cli.binary)
+    script = """
+        PATH=$0:$PATH; source <(ottla completion bash)
+        COMP_WORDS=(ottla "$@"); COMP_CWORD=$#
+        _clap_complete_ottla ottla "${!#}"; echo "${COMPREPLY[@]}"
+    """
+
+    def complete(asking: Cli, *words: str) -> list[str]:
+        command = ["bash", "-c", script, str(tmp_path), *words]
+        done = subprocess.run(command, capture_output=True, text=True, check=True, env=asking.environment())
+        equal(done.stderr, "", f"{words}: standard error")
+        return done.stdout.split()
+
+    equal(complete(cli, "topic", "describe-p"), ["describe-partition"], "a command")
+    until("the topic", 10, lambda: topic in complete(cli, "consume", ""))
+    equal(complete(cli, "group", "describe", group), [group], "a group")
+    # Bash splits words at colons.
+    address = cli.bootstrap.split(",")[0].partition(":")
+    unconfigured = replace(cli, bootstrap="")
+    until("the topic with -b", 10, lambda: topic in complete(unconfigured, "topic", "delete", "-b", *address, ""))
+
+
+def test_the_spellings_of_rpk_and_kcat_get_a_tip(cli: Cli) -> None:
+    contains(cli.run("topic consume t", code=2).err, ["tip: use `ottla consume TOPIC`"], "rpk")
+    contains(cli.run("-C -t t", code=2).err, ["tip: kcat's"], "kcat")
 
 
 def test_one_live_bootstrap_broker_is_enough(cli: Cli) -> None:

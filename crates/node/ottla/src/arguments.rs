@@ -111,8 +111,11 @@ pub(crate) enum Command {
 const COMPLETION_EXAMPLES: &str = "\
 Examples:
   source <(ottla completion bash)
-  ottla completion zsh > ~/.zfunc/_ottla
-  ottla completion fish > ~/.config/fish/completions/ottla.fish";
+  source <(ottla completion zsh)
+  ottla completion fish | source
+
+Put the line into your shell's startup file. It also completes the names of topics, groups and \
+profiles, for which ottla must be in the PATH.";
 
 #[derive(Debug, Args)]
 pub(crate) struct CloneArguments {

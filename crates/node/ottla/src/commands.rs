@@ -1,9 +1,9 @@
 //! Dispatches each subcommand to its implementation and converts the result to an exit code.
 
-use std::{io::Write as _, process::ExitCode, sync::Arc};
+use std::{process::ExitCode, sync::Arc};
 
 use anyhow::{Context as _, Result};
-use clap::{ArgMatches, CommandFactory as _};
+use clap::ArgMatches;
 use ottla_server::{
     DevCredentials, DevOptions, ExitReason, Loggers, clone_node, recover_quorum, run_dev,
     run_server,
@@ -81,11 +81,8 @@ fn run_client(command: ottla_cli::Command, matches: &ArgMatches) -> ExitCode {
 }
 
 fn print_completion(arguments: &CompletionArguments) -> ExitCode {
-    let mut script = Vec::new();
-    let mut command = Arguments::command();
-    clap_complete::generate(arguments.shell, &mut command, "ottla", &mut script);
     // A broken pipe is not an error: a reader such as `head` may exit early.
-    match std::io::stdout().write_all(&script) {
+    match ottla_cli::write_completion_script(arguments.shell, &mut std::io::stdout()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {

@@ -30,7 +30,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     ("Security", &["user", "acl", "quota", "dev-credentials"]),
     ("Test and measure", &["chaos", "bench"]),
-    ("Other", &["completion", "config-docs"]),
+    ("Other", &["profile", "completion", "config-docs"]),
 ];
 
 /// Returns `root` with a help template that lists its subcommands under the headings of [`GROUPS`].

@@ -23,12 +23,21 @@ const KEPT_BLOCK_BYTES: usize = 4 << 20;
 
 fn main() -> ExitCode {
     keep_freed_memory();
+    ottla_cli::complete(Arguments::command);
     if let Some(code) = ottla_cli::run_script(storage::run) {
         return code;
     }
-    let matches = help::with_grouped_commands(Arguments::command()).get_matches();
+    let matches = help::with_grouped_commands(Arguments::command())
+        .try_get_matches()
+        .unwrap_or_else(|error| exit_with_tip(error));
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     commands::run(arguments, &matches)
+}
+
+fn exit_with_tip(error: clap::Error) -> ! {
+    let words = std::env::args_os().skip(1);
+    let words = Vec::from_iter(words.map(|word| word.to_string_lossy().into_owned()));
+    ottla_cli::with_spelling_tip(error, &Arguments::command(), &words).exit()
 }
 
 /// Allocates and frees one large block to raise glibc's dynamic mmap and trim thresholds (see

@@ -13,11 +13,11 @@ Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 not found or no match, 
 /// Options for connecting to the cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Connection {
-    /// Comma-separated `HOST:PORT` list of bootstrap brokers (default: from --command-config, or localhost:9092)
+    /// Comma-separated `HOST:PORT` list of bootstrap brokers (default: `$OTTLA_BOOTSTRAP`, those of
+    /// the profile or --command-config, or localhost:9092)
     #[arg(
         long,
         short = 'b',
-        env = "OTTLA_BOOTSTRAP",
         value_name = "BROKERS",
         global = true,
         help_heading = "Connection"

@@ -16,7 +16,7 @@ The `ottla` binary contains both the server and the client commands described he
 work with any Kafka-compatible cluster. `--command-config` names a Kafka client properties file, \
 of which the TLS and SASL settings, `bootstrap.servers`, `client.id`, `schema.registry.url` and \
 `basic.auth.user.info` are used. Set the bootstrap brokers with \
-`-b` or `OTTLA_BOOTSTRAP`. Results are printed as tables, or as JSON with `-o json`; messages go \
+`-b` or `OTTLA_BOOTSTRAP`, or save them with the properties as a [profile](#ottla-profile). Results are printed as tables, or as JSON with `-o json`; messages go \
 to standard error.
 
 At a terminal, a destructive command asks for confirmation, unless you pass `--yes` (`-y`). Without \
@@ -24,7 +24,7 @@ a terminal it never asks. It then goes ahead, except that these commands fail wi
 
 - `topic purge`, `topic delete-records`, `group delete` and `group delete-offsets`;
 - `mirror promote --force`, and `mirror delete` before a promotion;
-- `topic delete` of an internal topic, or on Apache Kafka, which cannot undelete a topic;
+- `topic delete` with a pattern, of an internal topic, or on Apache Kafka, which cannot undelete a topic;
 - `topic alter -r` to a replication factor below a configured `min.insync.replicas`.
 
 Without a terminal, `--unclean` and `--permanent` count as `--yes`. A command that only does a dry \

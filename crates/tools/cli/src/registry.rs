@@ -12,6 +12,7 @@ use ottla_schema::{Format, REFERENCES_MAX, Reference, Schema};
 
 use crate::{
     arguments::Connection,
+    command_config::REGISTRY_VARIABLE,
     failure::{Exit, Failure, Outcome},
     session::client_config,
     text::{one_line, to_base64},
@@ -22,15 +23,9 @@ const DEFAULT_PORT: u16 = 8081;
 /// The option that locates the schema registry.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RegistryUrls {
-    /// Comma-separated schema registry URLs (default: schema.registry.url from --command-config, or
-    /// port 8081 of the bootstrap hosts)
-    #[arg(
-        long,
-        env = "OTTLA_SCHEMA_REGISTRY",
-        value_name = "URLS",
-        global = true,
-        help_heading = "Connection"
-    )]
+    /// Comma-separated schema registry URLs (default: `$OTTLA_SCHEMA_REGISTRY`, schema.registry.url
+    /// of the profile or --command-config, or port 8081 of the bootstrap hosts)
+    #[arg(long, value_name = "URLS", global = true, help_heading = "Connection")]
     schema_registry: Option<String>,
 }
 
@@ -84,9 +79,11 @@ fn split_urls(list: &str) -> Vec<String> {
 impl Registry {
     pub(crate) fn new(urls: &RegistryUrls, connection: &Connection) -> Outcome<Registry> {
         let (properties, security) = connection.config.load()?;
+        let variable = connection.config.variable(REGISTRY_VARIABLE);
         let urls: Vec<String> = match urls
             .schema_registry
             .as_deref()
+            .or(variable.as_deref())
             .or(properties.get("schema.registry.url"))
         {
             Some(list) => split_urls(list),

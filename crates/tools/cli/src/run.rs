@@ -11,7 +11,7 @@ use crate::{
     failure::{Failure, Outcome},
     group, healthcheck,
     mirror::{self, SurveySource},
-    produce, quorum, quota, schema, scrub, stray, topic, transaction, user,
+    produce, profile, quorum, quota, schema, scrub, stray, topic, transaction, user,
 };
 
 /// The client commands of `ottla`.
@@ -19,7 +19,7 @@ use crate::{
 pub enum Command {
     /// Create, inspect, alter, reassign and delete topics
     Topic(topic::TopicArguments),
-    /// Produce records from standard input or files, one per line
+    /// Produce records from standard input or files
     Produce(Box<produce::ProduceArguments>),
     /// Consume records from topics
     Consume(Box<consume::ConsumeArguments>),
@@ -47,6 +47,8 @@ pub enum Command {
     Acl(acl::AclArguments),
     /// Manage client quotas
     Quota(quota::QuotaArguments),
+    /// Save the brokers and security settings of clusters under names
+    Profile(profile::ProfileArguments),
     /// Check a node's health endpoint (exit code 0 on HTTP 200)
     Healthcheck(healthcheck::HealthcheckArguments),
     /// Measure throughput and latency
@@ -108,6 +110,7 @@ fn execute(command: Command, read_bucket: ReadBucket, survey: SurveySource) -> O
             Command::Acl(arguments) => acl::run(arguments).await,
             Command::Quota(arguments) => quota::run(arguments).await,
             Command::Healthcheck(arguments) => healthcheck::run(&arguments),
+            Command::Profile(arguments) => profile::run(&arguments),
             Command::Stray(arguments) => stray::run(arguments).await,
             Command::Bench(arguments) => bench::run(*arguments).await,
             Command::Chaos(arguments) => chaos::run(*arguments).await,

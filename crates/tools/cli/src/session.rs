@@ -6,6 +6,7 @@ use ottla_client::{Admin, AdminError, BrokerId, ClientConfig, NodeStatus, Reques
 
 use crate::{
     arguments::{Common, Connection, Format},
+    command_config::BOOTSTRAP_VARIABLE,
     failure::{Failure, Outcome},
 };
 
@@ -143,9 +144,11 @@ impl Session {
 /// Builds the client config shared by admin clients, producers and consumers.
 pub(crate) fn client_config(connection: &Connection) -> Outcome<ClientConfig> {
     let (properties, security) = connection.config.load()?;
+    let variable = connection.config.variable(BOOTSTRAP_VARIABLE);
     let list = connection
         .bootstrap_server
         .as_deref()
+        .or(variable.as_deref())
         .or(properties.get("bootstrap.servers"));
     let mut config = ClientConfig::new(brokers(
         list.unwrap_or("localhost"),
