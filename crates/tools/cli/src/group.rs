@@ -1,6 +1,7 @@
 //! `ottla group` and the dispatch of its subcommands.
 
 pub(crate) mod describe;
+mod diagnosis;
 mod list;
 mod remove;
 mod reset;
@@ -17,7 +18,7 @@ const EXAMPLES: &str = "\
 Examples:
   ottla group list
   ottla group describe billing
-      show the committed offset, lag and consumer of each partition
+      show the offset, lag and consumer of each partition, and why the group is stuck
   ottla group reset-offsets billing --topic orders --to-datetime 2026-01-31T10:00:00Z
       preview the new offsets; add --execute to apply them
   ottla group remove-member billing --all
@@ -37,7 +38,7 @@ pub struct GroupArguments {
 enum GroupCommand {
     /// List consumer groups
     List(list::ListArguments),
-    /// Show committed offsets, lag and partition assignments
+    /// Show committed offsets, lag and assignments, and why a group is stuck
     Describe(describe::DescribeArguments),
     /// Show the members of a group
     Members(describe::MembersArguments),

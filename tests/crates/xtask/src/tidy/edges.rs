@@ -146,6 +146,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-monitor",
         &[
+            "access",
             "budget",
             "types",
             "stats",
@@ -236,6 +237,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-gateway",
         &[
+            "monitor",
             "tasks",
             "budget",
             "types",
@@ -254,6 +256,8 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-admin",
         &[
+            "monitor",
+            "stats",
             "events",
             "access",
             "broker",
