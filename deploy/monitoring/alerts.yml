@@ -19,9 +19,8 @@ groups:
           runbook: docs/operations/runbook.md#ottlabrokerfenced
 
       - alert: OttlaNodeImpaired
-        # Nodes that still run 0.3.0 export only the deprecated name.
         expr: >-
-          ottla_broker_degraded == 1 or ottla_broker_impaired == 1
+          ottla_broker_degraded == 1
           or (ottla_link_round_trip_seconds > 10 and on (kafka_cluster) min by (kafka_cluster) (up) == 1)
         for: 1m
         labels: {severity: warning}

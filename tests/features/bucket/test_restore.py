@@ -140,7 +140,7 @@ def test_a_read_only_restore_runs_on_one_node_while_the_original_cluster_runs(ri
     original = rig.start(BACKUP)
     written = _populate(rig, original)
     alone = {"ottla.restore.url": rig.store.url, "ottla.remote.storage.url": None, "ottla.restore.broker.ids": "1"}
-    restored = rig.start(alone | {"ottla.restore.mode": "drill"}, brokers=1)  # The deprecated name for read-only.
+    restored = rig.start(alone | {"ottla.restore.mode": "read-only"}, brokers=1)
     _check(restored, written)
     for topic in written:
         assert topics.wait_in_sync(restored.cluster, topic.topic)[0].replicas == (1,)

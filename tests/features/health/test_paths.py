@@ -50,7 +50,6 @@ def test_a_slow_disk_is_named_in_every_health_report(cluster: OttlaProcesses, wo
     until("a serving broker", 30, lambda: http.is_serving(address))
     metrics = http.get(address, "/metrics", 30)[1]
     assert 'ottla_broker_degraded{kind="demoted"} 1' in metrics
-    assert 'ottla_broker_impaired{kind="demoted"} 1' in metrics, "the deprecated name is still exported"
     for path in ("", "brokers/3"):
         until("the console", 30, lambda path=path: evidence in str(Site(address).get(path).texts(".evidence")))
     shim.clear()

@@ -122,15 +122,3 @@ tests:
               summary: "n1: no response from controller 2."
               runbook: docs/operations/runbook.md#ottlanodeimpaired
       - {alertname: OttlaNodeImpaired, eval_time: 39m, exp_alerts: []}
-  # During an upgrade, n1 still runs 0.3.0 and has only the deprecated name. n2 has both names, and gets one alert.
-  - interval: 1m
-    input_series:
-      - {series: 'ottla_broker_impaired{instance="n1", kind="demoted"}', values: 1+0x9}
-      - {series: 'ottla_broker_impaired{instance="n2", kind="demoted"}', values: 1+0x9}
-      - {series: 'ottla_broker_degraded{instance="n2", kind="demoted"}', values: 1+0x9}
-    promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="OttlaNodeImpaired", alertstate="firing"})
-        eval_time: 9m
-        exp_samples:
-          - {labels: '{instance="n1"}', value: 1}
-          - {labels: '{instance="n2"}', value: 1}

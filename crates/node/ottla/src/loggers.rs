@@ -52,9 +52,6 @@ const LOGGERS: [&str; 35] = [
     "tonic",
 ];
 
-/// The name of the logger `ottla_controller_client` in release 0.3.0. Its level can still be set.
-const DEPRECATED_LOGGER: &str = "ottla_link";
-
 /// Callback that installs a new string of log filter directives.
 type Apply = Box<dyn Fn(&str) -> Result<(), LogLevelError> + Send + Sync>;
 
@@ -120,7 +117,6 @@ impl Loggers for ProcessLoggers {
             !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         };
         name == ROOT_LOGGER
-            || name == DEPRECATED_LOGGER
             || is_kafka_logger(name)
             || (LOGGERS.contains(&top) && modules.split("::").all(module))
     }
@@ -135,10 +131,9 @@ impl Loggers for ProcessLoggers {
             if is_kafka_logger(name) {
                 tracing::warn!(logger = name, "accepted a log level without effect");
             }
-            let name = with_current_names(name);
             match level {
-                Some(level) => after.insert(name, *level),
-                None => after.remove(&name),
+                Some(level) => after.insert(name.clone(), *level),
+                None => after.remove(name),
             };
         }
         // Append the changes, because the last directive for a target wins.
@@ -177,11 +172,6 @@ fn is_kafka_logger(name: &str) -> bool {
         .into_iter()
         .any(is_in)
         && name.chars().all(is_valid)
-}
-
-/// Replaces the deprecated logger name by the current one, in a name or in log filter directives.
-pub(crate) fn with_current_names(directives: &str) -> String {
-    directives.replace(DEPRECATED_LOGGER, "ottla_controller_client")
 }
 
 fn target(name: &str) -> &str {
@@ -281,25 +271,6 @@ mod tests {
         assert_eq!(level_of(&loggers, "h2"), LogLevel::Warn);
         assert_eq!(level_of(&loggers, "ottla_broker"), LogLevel::Debug);
         assert_eq!(level_of(&loggers, "ottla_gateway"), LogLevel::Info);
-    }
-
-    #[test]
-    fn the_deprecated_logger_name_sets_the_level_of_the_controller_client() {
-        let (loggers, applied) = loggers("info");
-        assert!(loggers.exists("ottla_link"));
-        assert_eq!(
-            with_current_names("ottla_link=warn"),
-            "ottla_controller_client=warn"
-        );
-        let change = ("ottla_link".to_owned(), Some(LogLevel::Debug));
-        loggers.change(&[change]).unwrap();
-        assert_eq!(
-            *applied.lock().unwrap(),
-            "info,ottla_controller_client=debug"
-        );
-        let reset = ("ottla_controller_client".to_owned(), None);
-        loggers.change(&[reset]).unwrap();
-        assert_eq!(*applied.lock().unwrap(), "info");
     }
 
     #[test]

@@ -22,7 +22,7 @@ use ottla_server::LogLevelError;
 
 use crate::{
     arguments::{LogFormat, Logging},
-    loggers::{ProcessLoggers, with_current_names},
+    loggers::ProcessLoggers,
 };
 
 use queue::Queue;
@@ -74,7 +74,7 @@ impl Write for Stderr {
 
 fn start_at(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers>> {
     let level = logging.log_level.as_deref().unwrap_or(default_level);
-    let directives = format!("{FIXED_LEVELS},{}", with_current_names(level));
+    let directives = format!("{FIXED_LEVELS},{level}");
     let filter =
         EnvFilter::try_new(&directives).with_context(|| format!("invalid log level {level:?}"))?;
     let (filter, handle) = reload::Layer::new(filter);

@@ -52,16 +52,10 @@ pub(super) fn health(
         "1 while the log directory's journal volume is full or has failed.",
         |dir| Some(dir.journal_volume_problem.is_some().into()),
     )?;
-    let degraded = |dir: &LogDirInfo| Some(u64::from(dir.is_degraded()));
     family(
         "ottla_log_dir_degraded",
         "1 while the log directory is full, stalled or demoted.",
-        degraded,
-    )?;
-    family(
-        "ottla_log_dir_impaired",
-        "Deprecated: use ottla_log_dir_degraded, which has the same values.",
-        degraded,
+        |dir| Some(dir.is_degraded().into()),
     )?;
     let state: u64 = match state {
         BrokerState::Starting => 1,

@@ -193,7 +193,7 @@ fn client_address(broker: &BrokerRecord) -> String {
     let mut addresses = broker
         .endpoints
         .iter()
-        .map(|it| format!("{}:{}", it.host, it.port));
+        .map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port));
     let address = addresses.find(|address| *address != broker.replication_address);
     address.unwrap_or_else(|| broker.replication_address.clone())
 }

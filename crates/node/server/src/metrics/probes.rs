@@ -75,12 +75,6 @@ impl ProbeMetrics {
                 "1 while this broker has a stalled disk, is blocked, is demoted or has a demoted disk.",
                 degraded,
             )?;
-            gauge_family(
-                encoder,
-                "ottla_broker_impaired",
-                "Deprecated: use ottla_broker_degraded, which has the same values.",
-                degraded,
-            )?;
             let is_saturated = |resource| u64::from(self.saturated.contains(&resource));
             gauge_family(
                 encoder,

@@ -129,19 +129,6 @@ fn only_counters_end_in_total_and_help_is_a_sentence() {
 }
 
 #[test]
-fn a_deprecated_metric_has_the_series_of_its_replacement() {
-    let page = page("Produce");
-    let series = |name| Vec::from_iter(page.lines().filter_map(|line| line.strip_prefix(name)));
-    for (old, new) in [
-        ("ottla_broker_impaired", "ottla_broker_degraded"),
-        ("ottla_log_dir_impaired", "ottla_log_dir_degraded"),
-    ] {
-        assert!(!series(new).is_empty(), "{new}");
-        assert_eq!(series(old), series(new));
-    }
-}
-
-#[test]
 fn histogram_buckets_are_cumulative() {
     let page = page("Fetch");
     let name = "kafka_network_requestmetrics_totaltime_seconds";
