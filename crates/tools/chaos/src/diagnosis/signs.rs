@@ -25,7 +25,10 @@ pub(super) fn judge(history: &History, reports: &mut [Report<'_>]) {
             .committing_since
             .zip(peer.active)
             .map(|(since, (_, last))| since..last);
-        for wait in peer.commit_waits.iter().cloned().chain(unfinished) {
+        // The waits of a share consumer for records are not measured. Its quick acknowledgements alone
+        // would be shown as a longest stall of zero.
+        let waits = peer.commit_waits.iter().cloned().chain(unfinished);
+        for wait in waits.filter(|_| peer.share_groups.is_empty()) {
             report.stall(wait, None, false);
         }
         if let Some((at_ms, place)) = &peer.resends.first

@@ -89,15 +89,18 @@ fn describe(what: &str, path: &Path, saved: io::Result<()>) -> String {
 }
 
 /// Returns the command line `words` with `--shrink` added, and with its seed options replaced by
-/// the `seed` that failed.
+/// the `seed` that failed. It lacks `--save`, which would overwrite the recording of that run.
 fn shrink_command(mut words: impl Iterator<Item = String>, seed: Option<u64>) -> String {
+    const DROPPED: [&str; 3] = ["--seed", "--seeds", "--save"];
     let mut options = Vec::new();
     let mut application = Vec::new();
     while let Some(word) = words.next() {
         match word.as_str() {
             "--" => application.extend([word].into_iter().chain(words.by_ref())),
-            "--seed" | "--seeds" => _ = words.next(),
-            _ if word.starts_with("--seed=") || word.starts_with("--seeds=") => {}
+            option if DROPPED.contains(&option) => _ = words.next(),
+            _ if word
+                .split_once('=')
+                .is_some_and(|(option, _)| DROPPED.contains(&option)) => {}
             _ => options.push(word),
         }
     }
@@ -116,7 +119,8 @@ mod tests {
     #[test]
     fn the_suggested_shrink_command_keeps_the_options_and_names_only_the_failed_seed() {
         let words =
-            shlex::split("ottla chaos --seeds 9 --seed=2 --check 'a b' -- app --seed 1").unwrap();
+            shlex::split("ottla chaos --seeds 9 --seed=2 --save run --check 'a b' -- app --seed 1")
+                .unwrap();
         assert_eq!(
             shrink_command(words.into_iter(), Some(4)),
             "ottla chaos --check 'a b' --seed 4 --shrink -- app --seed 1"
