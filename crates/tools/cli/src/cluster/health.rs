@@ -53,7 +53,7 @@ pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outco
     let began = Instant::now();
     let mut reported = String::new();
     loop {
-        let health = session.admin.health().await;
+        let mut health = session.admin.health().await;
         let mut problems = health.problems();
         problems.extend(too_few_brokers(&health, arguments.brokers.unwrap_or(0)));
         let obstacles = match arguments.safe_to_stop {
@@ -65,6 +65,11 @@ pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outco
             .unwrap_or_default()
             .saturating_sub(began.elapsed());
         if obstacles.is_empty() || left.is_zero() {
+            if problems.is_empty() && arguments.safe_to_stop.is_none() {
+                health
+                    .notices
+                    .extend(super::upgrade::reminder(session).await);
+            }
             let shown = match session.format {
                 Format::Json => print_json(&to_json(&health, &problems, arguments.safe_to_stop)),
                 Format::Table => show(&health, arguments.safe_to_stop, &obstacles),

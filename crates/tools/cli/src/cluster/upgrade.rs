@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use ottla_client::{FeatureUpdate, UpgradeType};
-use ottla_types::Level;
+use ottla_types::{Level, Levels};
 
 use crate::{
     failure::{Failure, Outcome},
@@ -23,16 +23,55 @@ pub(crate) struct UpgradeArguments {
     dry_run: bool,
 }
 
-pub(crate) async fn run(session: &Session, arguments: &UpgradeArguments) -> Outcome {
-    let mut finalized = None;
-    let mut highest = None;
-    for broker in session.admin.broker_ids().await? {
-        let versions = session.admin.broker_versions(broker).await?;
-        let level = versions.finalized_features.get(Level::FEATURE);
-        finalized = finalized.max(level.map(|level| level.max_level));
-        let range = versions.supported_features.get(Level::FEATURE);
-        highest = highest.max(range.map(|range| range.max));
+/// The cluster's level of `ottla.version`, and the highest level that each live broker supports.
+struct ClusterLevels {
+    finalized: Option<i16>,
+    supported: Vec<Option<i16>>,
+}
+
+impl ClusterLevels {
+    async fn read(session: &Session) -> Outcome<ClusterLevels> {
+        let mut finalized = None;
+        let mut supported = Vec::new();
+        for broker in session.admin.broker_ids().await? {
+            let versions = session.admin.broker_versions(broker).await?;
+            let level = versions.finalized_features.get(Level::FEATURE);
+            finalized = finalized.max(level.map(|level| level.max_level));
+            let range = versions.supported_features.get(Level::FEATURE);
+            supported.push(range.map(|range| range.max));
+        }
+        Ok(ClusterLevels {
+            finalized,
+            supported,
+        })
     }
+}
+
+/// Returns a reminder if every live broker has been upgraded, but their level is not finalized.
+pub(super) async fn reminder(session: &Session) -> Option<String> {
+    let levels = ClusterLevels::read(session).await.ok()?;
+    let finalized = levels.finalized?;
+    let supported = levels
+        .supported
+        .into_iter()
+        .min()??
+        .min(Levels::STABLE.max.0);
+    let cost = if finalized < Level::V4.0 {
+        "; until then the journal is not used, so small writes are slower"
+    } else {
+        ""
+    };
+    (finalized < supported).then(|| {
+        format!("the cluster is at level {finalized}, and `ottla cluster upgrade` would raise it to {supported}{cost}")
+    })
+}
+
+pub(crate) async fn run(session: &Session, arguments: &UpgradeArguments) -> Outcome {
+    let ClusterLevels {
+        finalized,
+        supported,
+    } = ClusterLevels::read(session).await?;
+    let highest = supported.into_iter().flatten().max();
     let Some((finalized, level)) = finalized.zip(arguments.to.or(highest)) else {
         return Err(Failure::usage("this cluster has no ottla.version")
             .hint("for Apache Kafka, use `ottla cluster features --upgrade`"));
