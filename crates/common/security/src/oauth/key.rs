@@ -29,6 +29,21 @@ impl TokenHeader {
     }
 }
 
+/// Why a key of the key set cannot verify tokens.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnusableKey {
+    #[error("its {0} is not base64url")]
+    Encoding(&'static str),
+    #[error("it is not a public key")]
+    Secret,
+    #[error(transparent)]
+    Fields(#[from] serde_json::Error),
+    #[error(transparent)]
+    Library(#[from] Error),
+    #[error("it is not a point on its curve")]
+    Point,
+}
+
 #[derive(Clone)]
 pub(super) enum SigningKey {
     Library(DecodingKey),
@@ -39,10 +54,7 @@ pub(super) enum SigningKey {
 impl SigningKey {
     /// Reads a public key. Like Kafka, accepts numbers with base64 padding, and with other leading
     /// zeros than RFC 7518 prescribes, as Java's `BigInteger.toByteArray` writes them.
-    ///
-    /// # Errors
-    /// Returns why the key is unusable.
-    pub(super) fn parse(jwk: &Value) -> Result<SigningKey, String> {
+    pub(super) fn parse(jwk: &Value) -> Result<SigningKey, UnusableKey> {
         let mut jwk = jwk.clone();
         let width = match jwk["crv"].as_str() {
             Some("P-256" | "Ed25519") => 32,
@@ -55,7 +67,7 @@ impl SigningKey {
             let Some(text) = jwk[name].as_str() else {
                 continue;
             };
-            let bytes = decode(text).ok_or_else(|| format!("{name} is not base64url"))?;
+            let bytes = decode(text).ok_or(UnusableKey::Encoding(name))?;
             let digits = &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..];
             let number = [&vec![0; usize::saturating_sub(width, digits.len())], digits].concat();
             jwk[name] = BASE64_URL_SAFE_NO_PAD.encode(&number).into();
@@ -63,13 +75,11 @@ impl SigningKey {
         }
         if jwk["kty"] == "EC" && jwk["crv"] == "P-521" {
             let key = ParsedPublicKey::new(&ECDSA_P521_SHA512_FIXED, point);
-            return key.map(SigningKey::P521).map_err(|error| error.to_string());
+            return key.map(SigningKey::P521).map_err(|_| UnusableKey::Point);
         }
-        let jwk = Jwk::deserialize(&jwk).map_err(|error| error.to_string())?;
-        match DecodingKey::from_jwk(&jwk).map_err(|error| error.to_string())? {
-            key if key.family() == AlgorithmFamily::Hmac => {
-                Err("it is not a public key".to_owned())
-            }
+        let jwk = Jwk::deserialize(&jwk)?;
+        match DecodingKey::from_jwk(&jwk)? {
+            key if key.family() == AlgorithmFamily::Hmac => Err(UnusableKey::Secret),
             key => Ok(SigningKey::Library(key)),
         }
     }
@@ -81,7 +91,8 @@ impl SigningKey {
             SigningKey::Library(key) => return decode_claims(token, key, rules),
             SigningKey::P521(key) => key,
         };
-        let header = TokenHeader::of(token).filter(|it| it.alg == "ES512" && it.crit.is_none());
+        let header =
+            TokenHeader::of(token).filter(|header| header.alg == "ES512" && header.crit.is_none());
         header.ok_or(ErrorKind::InvalidAlgorithm)?;
         let (signed, signature) = token.rsplit_once('.').ok_or(ErrorKind::InvalidToken)?;
         let signature = decode(signature).ok_or(ErrorKind::InvalidToken)?;

@@ -205,7 +205,7 @@ impl Validator {
             match SigningKey::parse(jwk) {
                 Ok(key) => keys.push((key_id, key)),
                 Err(reason) => {
-                    tracing::warn!(key_id, reason, "skipping an unusable key of the JWKS")
+                    tracing::warn!(key_id, %reason, "skipping an unusable key of the JWKS")
                 }
             }
         }
