@@ -80,6 +80,16 @@ pub(crate) const PATHS: &[Path] = &[
         prepare: || requests::produce(32),
     },
     Path {
+        name: "fetch-single",
+        description: "serve a fetch of one record through a gateway",
+        prepare: || requests::fetch(1, 0),
+    },
+    Path {
+        name: "fetch-idle",
+        description: "the same for 32 partitions without new records",
+        prepare: || requests::fetch(32, 1),
+    },
+    Path {
         name: "locate",
         description: "find 64 KiB for a fetch in a log of 1,000 batches",
         prepare: log::locate,

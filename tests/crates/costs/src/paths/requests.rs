@@ -1,4 +1,4 @@
-//! A Produce request from its socket to its response: gateway, leader, followers and journals.
+//! A Produce or Fetch request from its socket to its response: gateway, leader, followers and journals.
 //!
 //! HTTP/2 and the handovers between threads are not included.
 
@@ -26,7 +26,10 @@ use ottla_records::BatchBuilder;
 use ottla_security::ListenerSecurity;
 use ottla_wire::{
     ProduceRequestData, ProduceTopicData, TopicKey, decode_response,
-    messages::{CreateTopicsRequest, CreateTopicsResponse, ProduceRequest},
+    messages::{
+        CreateTopicsRequest, CreateTopicsResponse, FetchRequest, ProduceRequest, TopicName,
+        fetch_request::{FetchPartition, FetchTopic},
+    },
 };
 
 use super::{
@@ -37,6 +40,7 @@ use super::{
 
 /// Enough requests for the logs to be created and to start using the journal.
 const WARM_UP_REQUESTS: usize = 4;
+const FETCH_VERSION: i16 = 12;
 const POLLS_MAX: usize = 10_000;
 /// The size and the correlation id before a response.
 const PREFIX_BYTES: usize = 8;
@@ -70,6 +74,34 @@ pub(super) fn produce(partitions: i32) -> Result<Iteration> {
     Ok(Box::new(move || {
         // Check only the response's length, which an error message would change. Decoding the
         // response would add the client's instructions to the count.
+        ensure!(connection.call(&request)?.len() == success_bytes);
+        Ok(())
+    }))
+}
+
+/// Fetches from `offset` in this many partitions with one record each, without a fetch session.
+pub(super) fn fetch(partitions: i32, offset: i64) -> Result<Iteration> {
+    let mut connection = Connection::open(Cluster::start(partitions)?)?;
+    connection.call(&encode_request(partitions)?)?;
+    let rows = (0..partitions).map(|index| {
+        let row = FetchPartition::default().with_partition(index);
+        row.with_fetch_offset(offset)
+            .with_partition_max_bytes(1 << 20)
+    });
+    let topic = FetchTopic::default().with_topic(TopicName(TOPIC.to_owned().into()));
+    let request = FetchRequest::default().with_topics(vec![topic.with_partitions(rows.collect())]);
+    let request = ottla_wire::encode_request(FETCH_VERSION, "client", &request)?;
+    let request = request.into_chunks().concat();
+    let mut success_bytes = 0;
+    for _ in 0..WARM_UP_REQUESTS {
+        let response = connection.call(&request)?;
+        success_bytes = response.len();
+        let body = Bytes::copy_from_slice(&response[PREFIX_BYTES..]);
+        let topics = decode_response::<FetchRequest>(FETCH_VERSION, body)?.responses;
+        let mut rows = topics.iter().flat_map(|topic| &topic.partitions);
+        ensure!(rows.all(|row| row.high_watermark == 1), "{topics:?}");
+    }
+    Ok(Box::new(move || {
         ensure!(connection.call(&request)?.len() == success_bytes);
         Ok(())
     }))
@@ -141,11 +173,17 @@ impl Connection {
     /// Sends a request, and runs the cluster until the response arrives.
     fn call(&mut self, request: &[u8]) -> Result<&[u8]> {
         self.socket.write_all(request)?;
+        let mut filled = 0;
         for _ in 0..POLLS_MAX {
             self.gateway_runtime.block_on(tokio::task::yield_now());
-            match self.socket.read(&mut self.response) {
+            match self.socket.read(&mut self.response[filled..]) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                read => return Ok(&self.response[..read?]),
+                read => filled += read?,
+            }
+            if let Some((size, body)) = self.response[..filled].split_first_chunk()
+                && body.len() == usize::try_from(u32::from_be_bytes(*size))?
+            {
+                return Ok(&self.response[..filled]);
             }
             self.cluster.run_data_path()?;
         }
