@@ -20,7 +20,7 @@ class Behavior:
     work: str = "0"
     #: What happens at a record whose value is `poison`: `hang`, `exit` or `raise`, which closes the consumer.
     poison: str = ""
-    #: `all` pauses every assigned partition.
+    #: `all` pauses every assigned partition. `first` pauses partition 0 once it has had a record; librdkafka only.
     pause: str = ""
     #: The offset at which it starts instead of the committed one.
     seek: str = ""
@@ -36,18 +36,23 @@ class Librdkafka:
             self.assigned_at = self.assigned_at or time.monotonic()
             for partition in partitions if behavior.seek else []:
                 partition.offset = int(behavior.seek)
-            if behavior.seek or behavior.pause:
+            if behavior.seek or behavior.pause == "all":
                 consumer.assign(partitions)
-            if behavior.pause:
+            if behavior.pause == "all":
                 consumer.pause(partitions)
 
         self.assigned_at = 0.0
+        self.behavior = behavior
         self.consumer = Consumer(settings | {"enable.auto.commit": behavior.commit == "auto"})
         self.consumer.subscribe([behavior.topic], on_assign=on_assign)
 
     def poll(self) -> bytes | None:
         message = self.consumer.poll(0.5)
-        return None if message is None or message.error() else message.value()
+        if message is None or message.error():
+            return None
+        if self.behavior.pause == "first" and message.partition() == 0:
+            self.consumer.pause([each for each in self.consumer.assignment() if each.partition == 0])
+        return message.value()
 
     def commit(self) -> None:
         from confluent_kafka import KafkaException
@@ -60,19 +65,27 @@ class Librdkafka:
 
 class KafkaPython:
     def __init__(self, settings: dict[str, str], behavior: Behavior) -> None:
-        from kafka import KafkaConsumer
+        from kafka import ConsumerRebalanceListener, KafkaConsumer
+
+        class Listener(ConsumerRebalanceListener):
+            def on_partitions_revoked(self, revoked: Any) -> None:
+                pass
+
+            def on_partitions_assigned(self, assigned: Any) -> None:
+                # After the first poll it would be too late: that may already have fetched.
+                if behavior.pause:
+                    consumer.pause(*assigned)
 
         options = {key.replace(".", "_"): int(value) if value.isdigit() else value for key, value in settings.items()}
         self.assigned_at = 0.0
         self.behavior = behavior
-        self.consumer = KafkaConsumer(behavior.topic, enable_auto_commit=behavior.commit == "auto", **options)
+        self.consumer = consumer = KafkaConsumer(enable_auto_commit=behavior.commit == "auto", **options)
+        consumer.subscribe([behavior.topic], listener=Listener())
 
     def poll(self) -> bytes | None:
         batches = self.consumer.poll(500, max_records=1)
         if self.consumer.assignment():
             self.assigned_at = self.assigned_at or time.monotonic()
-            if self.behavior.pause:
-                self.consumer.pause(*self.consumer.assignment())
         return next((records[0].value for records in batches.values()), None)
 
     def commit(self) -> None:

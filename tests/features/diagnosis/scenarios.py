@@ -114,6 +114,27 @@ def paused_in_kafka_python(stage: Stage) -> None:
     stage.start("kafka-python", pause="all")
 
 
+@scenario("not-fetching")
+def pauses_one_of_two_partitions(stage: Stage) -> None:
+    stage.topic(2)
+    stage.feed([0, 1])
+    stage.start("librdkafka", pause="first")
+
+
+@scenario("slow-handler")
+def is_frozen(stage: Stage) -> None:
+    stage.topic()
+    stage.feed([0])
+    process = stage.start("kafka-python", **_SHORT_SESSION)
+    stage.repeat(lambda: process.signal(signal.SIGSTOP), 3600, delay_s=20)
+
+
+@scenario("crash-loop")
+def crashes_with_the_default_session_timeout(stage: Stage) -> None:
+    stage.topic()
+    stage.supervise("librdkafka", poison="exit", commit=1)
+
+
 @scenario("idle-members")
 def three_members_for_two_partitions(stage: Stage) -> None:
     stage.topic(2)
@@ -254,6 +275,12 @@ def commits_every_thousand_records(stage: Stage) -> None:
 def works_off_a_backlog(stage: Stage) -> None:
     stage.topic(3, 9000)
     stage.start("librdkafka", work=0.05)
+
+
+@scenario(None)
+def takes_most_of_a_minute_for_a_poll(stage: Stage) -> None:
+    stage.topic()
+    stage.start("java", work=0.09)
 
 
 @scenario(None)

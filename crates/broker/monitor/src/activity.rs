@@ -59,8 +59,14 @@ pub struct ActivityLog {
 struct Table {
     next_key: u64,
     open: BTreeMap<u64, Arc<Mutex<Entry>>>,
-    /// Oldest first, with the time of closing.
-    closed: BTreeMap<Tenant, VecDeque<(MonotonicMs, Arc<Mutex<Entry>>)>>,
+    /// Oldest first.
+    closed: BTreeMap<Tenant, VecDeque<ClosedEntry>>,
+}
+
+#[derive(Debug)]
+struct ClosedEntry {
+    closed_at: MonotonicMs,
+    entry: Arc<Mutex<Entry>>,
 }
 
 #[derive(Debug)]
@@ -148,7 +154,7 @@ impl ActivityLog {
     pub(crate) fn expire(&self, exists: impl Fn(PartitionId) -> bool) {
         let now = self.now();
         self.table.lock().closed.retain(|_, entries| {
-            entries.retain(|(closed_at, _)| now.ms_since(*closed_at) < RETENTION_MS);
+            entries.retain(|closed| now.ms_since(closed.closed_at) < RETENTION_MS);
             !entries.is_empty()
         });
         for entry in self.entries() {
@@ -160,7 +166,7 @@ impl ActivityLog {
 
     fn entries(&self) -> Vec<Arc<Mutex<Entry>>> {
         let table = self.table.lock();
-        let closed = table.closed.values().flatten().map(|(_, entry)| entry);
+        let closed = table.closed.values().flatten().map(|closed| &closed.entry);
         closed.chain(table.open.values()).cloned().collect()
     }
 
@@ -243,7 +249,11 @@ impl Activity {
     ) {
         self.on_group(group_id);
         let topics = topics.take(LOOKUP_TOPICS_MAX).map(Arc::from).collect();
-        let lookup = OffsetLookup { topics, found_any };
+        let lookup = OffsetLookup {
+            at: self.log.now(),
+            topics,
+            found_any,
+        };
         self.change(lookup.bytes(), |connection, _| {
             connection.offset_lookup = Some(lookup)
         });
@@ -284,9 +294,10 @@ impl Activity {
         if self.log.reserve(&mut entry.lease, 0) {
             let mut table = self.log.table.lock();
             let closed = table.closed.entry(entry.lease.tenant().clone());
-            closed
-                .or_default()
-                .push_back((now, Arc::clone(&self.entry)));
+            closed.or_default().push_back(ClosedEntry {
+                closed_at: now,
+                entry: Arc::clone(&self.entry),
+            });
         }
     }
 

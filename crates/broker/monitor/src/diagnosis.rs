@@ -11,6 +11,7 @@ mod clients;
 mod evidence;
 mod history;
 mod lag;
+mod measured;
 mod members;
 mod offsets;
 mod progress;
@@ -24,8 +25,9 @@ use ottla_types::GroupStatus;
 
 pub(crate) use self::{
     clients::Clients,
-    evidence::{Evidence, Group, Partition, Surroundings},
+    evidence::{Evidence, Surroundings},
     history::History,
+    measured::{Group, Partition},
 };
 
 /// The rules in the order of precedence. A cause comes before the causes that it can look like: a
@@ -41,6 +43,7 @@ const RULES: &[fn(&Evidence<'_>) -> Option<Diagnosis>] = &[
     members::crash_loop,
     members::endless_rebalances,
     members::blocked_rebalance,
+    members::silent_member,
     refusals::fetch_refused,
     lag::throttle,
     offsets::open_transaction,

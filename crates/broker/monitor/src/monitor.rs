@@ -21,6 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use ottla_broker::BrokerHandle;
+use ottla_budget::background;
 use ottla_coordinator_runtime::{
     PeerStreams, ServeEncoded,
     groups::{GroupError, GroupsHandle},
@@ -62,7 +63,7 @@ struct State {
     positions: Positions,
     activity: Arc<ActivityLog>,
     groups: Mutex<Groups>,
-    histories: Mutex<BTreeMap<String, History>>,
+    histories: Arc<tokio::sync::Mutex<BTreeMap<String, History>>>,
     topics: Mutex<BTreeMap<Arc<str>, Meter>>,
     throughput: Mutex<Throughput>,
 }
@@ -217,12 +218,17 @@ impl Monitor {
             self.observe_groups(&scanned.states, is_periodic)
         );
         groups::set_lag(&mut scanned.lags, &image, &backlogs, wall_ms());
-        self.diagnose(&mut scanned, &image, &backlogs, &observed);
-        if is_periodic {
-            let mut histories = self.state.histories.lock();
-            histories.retain(|id, _| scanned.lags.contains_key(id));
-        }
-        Ok(scanned.lags)
+        // Clients choose the size of the evidence. The lock limits this to one job at a time.
+        let mut histories = Arc::clone(&self.state.histories).lock_owned().await;
+        let interval = self.interval;
+        let job = background().spawn_blocking(move || {
+            observed.diagnose(&mut scanned, &image, &backlogs, &mut histories, interval);
+            if is_periodic {
+                histories.retain(|id, _| scanned.lags.contains_key(id));
+            }
+            scanned.lags
+        });
+        job.await.map_err(|_| GroupError::CoordinatorNotAvailable)
     }
 
     /// Asks the leaders for the backlog behind each committed offset.

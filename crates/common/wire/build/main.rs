@@ -72,14 +72,15 @@ fn module(structs: &[Struct]) -> String {
 /// Returns the statements that visit the error codes in `value`, which is of type `of`.
 fn visit_errors(value: &str, of: &Struct, structs: &[Struct]) -> String {
     let path = |field: &Declaration| format!("{value}.{}", field.name.to_snake_case());
-    let find = |is_wanted: &dyn Fn(&Declaration) -> bool| of.fields.iter().find(|it| is_wanted(it));
+    let find =
+        |is_wanted: &dyn Fn(&Declaration) -> bool| of.fields.iter().find(|field| is_wanted(field));
     let text = |field: &Declaration| match field.has("nullable") {
         true => format!("{}.as_deref().map_or(\"\", |text| text)", path(field)),
         false => format!("&{}", path(field)),
     };
     let statements = of.fields.iter().filter_map(|field| {
         if let Some(prefix @ ("" | "Partition")) = field.name.strip_suffix("ErrorCode") {
-            let message = find(&|it| it.name == format!("{prefix}ErrorMessage"));
+            let message = find(&|sibling| sibling.name == format!("{prefix}ErrorMessage"));
             let message = message.map_or("\"\"".to_owned(), text);
             let code = path(field);
             let site =
@@ -92,10 +93,10 @@ fn visit_errors(value: &str, of: &Struct, structs: &[Struct]) -> String {
         (!body.is_empty()).then(|| format!("for row in &mut {} {{ {body} }}", path(field)))
     });
     let statements: String = statements.collect();
-    let topic = find(&|it| it.kind == "string" && it.option("as") == Some("topicName"));
-    let topic = topic.map(|it| format!("let topic: &str = {};", text(it)));
-    let topic_id = find(&|it| it.kind == "uuid" && it.name == "TopicId");
-    let topic_id = topic_id.map(|it| format!("let topic_id = {};", path(it)));
+    let topic = find(&|field| field.kind == "string" && field.option("as") == Some("topicName"));
+    let topic = topic.map(|field| format!("let topic: &str = {};", text(field)));
+    let topic_id = find(&|field| field.kind == "uuid" && field.name == "TopicId");
+    let topic_id = topic_id.map(|field| format!("let topic_id = {};", path(field)));
     let scope = topic
         .into_iter()
         .chain(topic_id)

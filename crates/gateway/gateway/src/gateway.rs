@@ -191,7 +191,7 @@ impl Gateway {
         let deadline = Instant::now() + limit.min(LINGER_MAX);
         let has_clients = || {
             let mut connections = self.shared.clients.all().into_iter();
-            connections.any(|it| it.client.software()[0] != CLIENT_SOFTWARE_NAME)
+            connections.any(|connection| connection.client.software()[0] != CLIENT_SOFTWARE_NAME)
         };
         while Instant::now() < deadline && has_clients() {
             tokio::time::sleep(LINGER_POLL_INTERVAL).await;

@@ -51,6 +51,12 @@ impl ClientIdentity {
         Tenant::of(&self.principal, self.address)
     }
 
+    /// Returns whether the library commits only within a poll, so that a commit shows that the
+    /// application is not blocked. Others, such as aiokafka, commit in the background.
+    pub(crate) fn commits_in_poll(&self) -> bool {
+        ["apache-kafka-java", "kafka-python"].contains(&self.software[0].as_str())
+    }
+
     /// Returns whether the library goes on fetching while its application is busy, as librdkafka
     /// does until 100,000 records or 64 MiB are queued. Other libraries fetch only in a poll.
     pub(crate) fn fetches_in_background(&self) -> bool {
@@ -94,6 +100,7 @@ impl GroupUse {
 /// A connection's last OffsetFetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetLookup {
+    pub(crate) at: MonotonicMs,
     /// The first few topics. They show what a group without members and offsets has tried to read.
     pub(crate) topics: Vec<Arc<str>>,
     pub(crate) found_any: bool,

@@ -61,7 +61,8 @@ impl ClientError {
             kind,
             api: api.to_owned(),
             code: code.to_owned(),
-            resource: resource.map(|it| (it.kind, shorten(it.name, NAME_CHARACTERS_MAX))),
+            resource: resource
+                .map(|resource| (resource.kind, shorten(resource.name, NAME_CHARACTERS_MAX))),
             reason: shorten(reason, REASON_CHARACTERS_MAX),
         }
     }
@@ -72,7 +73,9 @@ impl ClientError {
     }
 
     pub(crate) fn topic(&self) -> Option<&str> {
-        let topic = self.resource().filter(|it| it.kind == ResourceType::Topic);
+        let topic = self
+            .resource()
+            .filter(|resource| resource.kind == ResourceType::Topic);
         Some(topic?.name)
     }
 
@@ -82,6 +85,6 @@ impl ClientError {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        256 + self.resource().map_or(0, |it| it.name.len()) + self.reason.len()
+        256 + self.resource().map_or(0, |resource| resource.name.len()) + self.reason.len()
     }
 }

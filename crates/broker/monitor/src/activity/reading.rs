@@ -42,8 +42,8 @@ impl Fetched {
 pub(crate) struct Reading {
     /// The offset of the first fetch.
     pub(crate) first_offset: Offset,
-    /// Whether that was the end of the partition.
-    pub(crate) began_at_end: bool,
+    /// The time of the first fetch, if its offset was the end of the partition.
+    pub(crate) began_at_end: Option<MonotonicMs>,
     /// When the connection was first sent records.
     pub(crate) served_at: Option<MonotonicMs>,
     /// The offset at which the connection began, or to which it last went back.
@@ -67,8 +67,9 @@ impl Reading {
         let offset = fetched.offset.unwrap_or_default();
         let mut reading = Reading {
             first_offset: offset,
-            began_at_end: fetched.is_at_end,
+            began_at_end: fetched.is_at_end.then_some(now),
             restart_offset: offset,
+            is_read_committed: fetched.is_read_committed,
             offset,
             ..Reading::default()
         };
@@ -79,10 +80,17 @@ impl Reading {
     #[inline]
     pub(super) fn update(&mut self, now: MonotonicMs, fetched: &Fetched) {
         self.fetched_at = now;
-        self.is_read_committed = fetched.is_read_committed;
-        let Some(offset) = fetched.offset else {
-            return;
-        };
+        // Most partitions of a wide fetch are as they were.
+        let is_idle = !(self.has_records || fetched.has_records || fetched.is_out_of_range);
+        match fetched.offset {
+            Some(offset) if !(is_idle && offset == self.offset) => self.advance(offset, fetched),
+            Some(_) | None => {}
+        }
+    }
+
+    #[inline]
+    fn advance(&mut self, offset: Offset, fetched: &Fetched) {
+        let now = self.fetched_at;
         let goes_back = offset < self.offset || (offset == self.offset && self.has_records);
         if goes_back && offset != self.restart_offset {
             self.restart_offset = offset;

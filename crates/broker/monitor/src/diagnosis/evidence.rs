@@ -1,110 +1,20 @@
 //! All that the rules know about one group.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::Arc,
-};
+use std::collections::BTreeMap;
 
-use ottla_budget::Tenant;
-use ottla_coordinator::MemberState;
-use ottla_stats::RecordLocation;
-use ottla_types::{GroupState, GroupType, LeaderEpoch, MonotonicMs, PartitionId};
+use ottla_types::{GroupType, MonotonicMs, PartitionId};
 
-use crate::{activity::ClientIdentity, protocol::Backlog};
+use crate::activity::ClientIdentity;
 
 use super::{
     clients::{Clients, Reader},
-    history::{History, Track},
+    history::{History, STALL_MS, Track},
+    measured::{Group, Partition},
     sessions::Session,
 };
 
-/// How long nothing must have happened before a consumer counts as stalled. It is six times the
-/// default `auto.commit.interval.ms`.
-pub(super) const STALL_MS: u64 = 30_000;
 /// The most clients of former members whose fetches are looked up.
 const FORMER_CLIENTS_MAX: usize = 8;
-
-/// A group as its coordinator has it.
-#[derive(Clone, Debug)]
-pub(crate) struct Group {
-    pub(crate) kind: GroupType,
-    pub(crate) state: GroupState,
-    pub(crate) owner: Tenant,
-    /// `None` if there are too many to copy.
-    pub(crate) members: Option<Vec<MemberState>>,
-    /// The topics that the members subscribe to, or `None` if they are too many to parse.
-    pub(crate) subscribed: Option<BTreeSet<Arc<str>>>,
-    /// The share partitions in which no record has ever been acquired.
-    pub(crate) untouched: BTreeSet<PartitionId>,
-}
-
-impl Group {
-    pub(crate) fn members(&self) -> &[MemberState] {
-        self.members.as_deref().unwrap_or_default()
-    }
-
-    /// Returns whether the group has members that read partitions, unlike those of Kafka Connect.
-    pub(super) fn has_consumers(&self) -> bool {
-        self.members().iter().any(|it| it.partitions.is_some())
-    }
-}
-
-/// A partition that a group subscribes to, or for which a group without members has an offset.
-#[derive(Clone, Debug)]
-pub(crate) struct Partition {
-    pub(crate) id: PartitionId,
-    pub(crate) topic: Arc<str>,
-    /// The committed offset, or the start offset of a share group.
-    pub(crate) committed: Option<i64>,
-    /// `None` if no leader has responded.
-    pub(crate) backlog: Option<Backlog>,
-    pub(crate) has_leader: bool,
-    pub(crate) leader_epoch: LeaderEpoch,
-}
-
-impl Partition {
-    /// Returns whether there is known to be no record at or after the committed offset.
-    pub(super) fn is_caught_up(&self) -> bool {
-        self.backlog.is_some_and(|it| it.timestamp.is_none())
-    }
-
-    pub(super) fn has_records(&self) -> bool {
-        self.backlog.is_some_and(|it| it.timestamp.is_some())
-    }
-
-    pub(super) fn end(&self) -> Option<i64> {
-        Some(self.backlog?.high_watermark.get())
-    }
-
-    /// Returns the first offset that the group has not committed and that is still in the log.
-    pub(super) fn next_offset(&self) -> i64 {
-        let start = self.backlog.map_or(0, |it| it.log_start_offset.get());
-        self.committed.unwrap_or(0).max(start)
-    }
-
-    /// Returns the number of offsets from [`Partition::next_offset`] to the end, or 0 if unknown.
-    pub(super) fn lag(&self) -> u64 {
-        let end = self.end().filter(|_| self.has_records());
-        end.map_or(0, |end| {
-            end.saturating_sub(self.next_offset()).max(0).unsigned_abs()
-        })
-    }
-
-    pub(super) fn at(&self, offset: i64) -> RecordLocation {
-        RecordLocation {
-            topic: Arc::clone(&self.topic),
-            partition: self.id.partition.get(),
-            offset,
-        }
-    }
-}
-
-impl fmt::Display for Partition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.topic, self.id.partition.get())
-    }
-}
 
 /// What one measurement knows beyond a single group.
 #[derive(Clone, Copy)]
@@ -155,7 +65,9 @@ impl<'a> Evidence<'a> {
         let sessions = Session::all(now, clients.sessions(group_id), members);
         let mut owners = BTreeMap::new();
         for (index, session) in sessions.iter().enumerate() {
-            let assigned = session.live_member().and_then(|it| it.partitions.as_ref());
+            let assigned = session
+                .live_member()
+                .and_then(|member| member.partitions.as_ref());
             owners.extend(assigned.into_iter().flatten().map(|id| (*id, index)));
         }
         let mut recent_clients = Vec::new();
@@ -177,7 +89,11 @@ impl<'a> Evidence<'a> {
             topic_exists,
             sessions,
             owners,
-            positions: partitions.iter().map(|it| it.id).zip(0..).collect(),
+            positions: partitions
+                .iter()
+                .map(|partition| partition.id)
+                .zip(0..)
+                .collect(),
             recent_clients,
         }
     }
@@ -191,23 +107,43 @@ impl<'a> Evidence<'a> {
         self.now.ms_since(at)
     }
 
+    /// Returns whether the group has recently been working off a backlog.
+    pub(super) fn is_busy(&self) -> bool {
+        self.history
+            .busy_at
+            .is_some_and(|at| self.age_ms(at) < STALL_MS)
+    }
+
     pub(super) fn is_share_group(&self) -> bool {
-        self.group.is_some_and(|it| it.kind == GroupType::Share)
+        self.group
+            .is_some_and(|group| group.kind == GroupType::Share)
     }
 
     pub(super) fn track(&self, partition: &Partition) -> Option<&'a Track> {
         self.history.tracks.get(&partition.id)
     }
 
+    pub(super) fn partitions_of(&self, topic: &str) -> &'a [Partition] {
+        let rest = &self.partitions[self
+            .partitions
+            .partition_point(|partition| *partition.topic < *topic)..];
+        &rest[..rest.partition_point(|partition| *partition.topic == *topic)]
+    }
+
     /// Returns the partitions in which records wait, with their history.
     pub(super) fn waiting(&self) -> impl Iterator<Item = (&'a Partition, &'a Track)> + Clone {
-        let waiting = self.partitions.iter().filter(|it| it.has_records());
+        let waiting = self
+            .partitions
+            .iter()
+            .filter(|partition| partition.has_records());
         waiting.filter_map(|partition| Some((partition, self.track(partition)?)))
     }
 
     /// Returns the sessions of the members that are in the group and connected.
     pub(super) fn live(&self) -> impl Iterator<Item = &Session<'a>> + Clone {
-        self.sessions.iter().filter(|it| it.live_member().is_some())
+        self.sessions
+            .iter()
+            .filter(|session| session.live_member().is_some())
     }
 
     /// Returns the session of a live member to which the partition is assigned.
@@ -216,7 +152,7 @@ impl<'a> Evidence<'a> {
     }
 
     pub(super) fn assigned(&self, session: &Session<'a>) -> Vec<&'a Partition> {
-        let ids = session.member.and_then(|it| it.partitions.as_ref());
+        let ids = session.member.and_then(|member| member.partitions.as_ref());
         let positions = ids
             .into_iter()
             .flatten()
@@ -248,7 +184,7 @@ impl<'a> Evidence<'a> {
         let others = self.recent_clients.iter().copied();
         let clients = owner
             .into_iter()
-            .chain(others.filter(|it| Some(*it) != owner));
+            .chain(others.filter(|client| Some(*client) != owner));
         let readers = clients.flat_map(|client| self.readers_of(client, partition));
         readers.collect()
     }
@@ -261,7 +197,7 @@ impl<'a> Evidence<'a> {
         } = reader;
         let waits_until = connection
             .long_poll_until
-            .max(connection.throttled.map(|it| it.until));
+            .max(connection.throttled.map(|period| period.until));
         self.age_ms(reading.fetched_at.max(waits_until.unwrap_or_default())) < ms
     }
 }

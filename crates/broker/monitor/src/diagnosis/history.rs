@@ -8,8 +8,11 @@ use std::collections::{BTreeMap, VecDeque};
 use ottla_coordinator::MemberState;
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
-use super::evidence::{Partition, STALL_MS};
+use super::measured::Partition;
 
+/// How long nothing must have happened before a consumer counts as stalled. It is six times the
+/// default `auto.commit.interval.ms`.
+pub(super) const STALL_MS: u64 = 30_000;
 const SAMPLES_MAX: usize = 8;
 /// Slightly less than the default time between periodic measurements.
 const SAMPLE_INTERVAL_MS: u64 = 9_000;
@@ -17,6 +20,15 @@ const SAMPLE_INTERVAL_MS: u64 = 9_000;
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(crate) updated_at: MonotonicMs,
+    /// When a partition was last seen to have got another leader. The fetches that the old leader
+    /// has seen are lost, and a client may wait for it until its request times out.
+    pub(super) failover_at: Option<MonotonicMs>,
+    /// When the group was last seen working off a backlog, during which other partitions wait.
+    pub(super) busy_at: Option<MonotonicMs>,
+    /// The longest rebalance timeout of the last members.
+    pub(super) rebalance_timeout_ms: Option<u64>,
+    /// The number of partitions, and the sum of their leader epochs.
+    leaderships: (usize, i64),
     pub(super) tracks: BTreeMap<PartitionId, Track>,
     /// The members that a rebalance waits for: in which generation, and since when.
     pub(super) awaited: BTreeMap<String, (i32, MonotonicMs)>,
@@ -68,8 +80,7 @@ impl History {
     pub(crate) fn keeps_up(&self) -> bool {
         self.tracks.values().all(|track| {
             let is_moving = |at| self.updated_at.ms_since(at) < STALL_MS / 2;
-            track.moved_at.is_some_and(is_moving)
-                && track.state.committed >= track.end_before(self.updated_at, STALL_MS / 2)
+            track.moved_at.is_some_and(is_moving) && !track.is_behind(self.updated_at)
         })
     }
 
@@ -81,6 +92,17 @@ impl History {
         members: &[MemberState],
     ) {
         let is_first = std::mem::replace(&mut self.updated_at, now) == MonotonicMs::default();
+        let epochs = partitions
+            .iter()
+            .map(|partition| i64::from(partition.leader_epoch.get()));
+        let (count, sum) =
+            std::mem::replace(&mut self.leaderships, (partitions.len(), epochs.sum()));
+        if count == self.leaderships.0 && sum != self.leaderships.1 {
+            self.failover_at = Some(now);
+        }
+        let timeouts = members.iter().map(|member| member.rebalance_timeout_ms);
+        let longest_ms = timeouts.max().filter(|ms| *ms > 0);
+        self.rebalance_timeout_ms = longest_ms.or(self.rebalance_timeout_ms);
         let mut earlier = std::mem::take(&mut self.awaited);
         let mut owners = BTreeMap::new();
         for member in members {
@@ -97,7 +119,7 @@ impl History {
         for topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
             let ends = topic.iter().filter_map(Partition::end);
             let topic_end = ends.fold(0, i64::saturating_add);
-            for partition in topic.iter().filter(|it| !it.is_caught_up()) {
+            for partition in topic.iter().filter(|partition| !partition.is_caught_up()) {
                 let state = State {
                     committed: partition.committed,
                     leader_epoch: partition.leader_epoch,
@@ -106,6 +128,9 @@ impl History {
                 let track = earlier.remove(&partition.id);
                 let mut track = track.unwrap_or_else(|| Track::new(now, state.clone(), !is_first));
                 track.update(now, state, partition, topic_end);
+                if track.moved_at == Some(now) && track.is_behind(now) {
+                    self.busy_at = Some(now);
+                }
                 self.tracks.insert(partition.id, track);
             }
         }
@@ -140,7 +165,8 @@ impl Track {
         let Some(backlog) = partition.backlog else {
             return;
         };
-        let stable = Some(backlog.last_stable_offset).filter(|it| *it < backlog.high_watermark);
+        let stable =
+            Some(backlog.last_stable_offset).filter(|offset| *offset < backlog.high_watermark);
         if std::mem::replace(&mut self.last_stable_offset, stable) != stable {
             self.unstable_since = stable.map(|_| now);
         }
@@ -160,6 +186,11 @@ impl Track {
             }
             self.samples.push_back(sample);
         }
+    }
+
+    /// Returns whether a record has waited for a quarter of a minute.
+    fn is_behind(&self, now: MonotonicMs) -> bool {
+        self.state.committed < self.end_before(now, STALL_MS / 2)
     }
 
     /// Returns since when the committed offset has been the same.

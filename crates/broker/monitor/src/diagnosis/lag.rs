@@ -6,8 +6,9 @@ use ottla_stats::Diagnosis;
 use ottla_types::Cause;
 
 use super::{
-    evidence::{Evidence, Partition, STALL_MS},
-    history::{Sample, Track},
+    evidence::Evidence,
+    history::{STALL_MS, Sample, Track},
+    measured::Partition,
     text::{self, counted, duration, warning},
 };
 
@@ -17,6 +18,7 @@ const THROTTLE_MS: u64 = 10_000;
 const TREND_MS: u64 = 18_000;
 /// A group that lags by less time than this is not behind, however many records that is.
 const BEHIND_MS: u64 = 27_000;
+const SAMPLE_DELAY_MS: i64 = 11_000;
 /// A partition is hot if it gets this multiple of the mean of the topic's other partitions.
 const HOT_FACTOR: i64 = 3;
 /// A hot partition that is being caught up within this time is not reported.
@@ -42,7 +44,10 @@ pub(super) fn throttle(evidence: &Evidence<'_>) -> Option<Diagnosis> {
         text::client(&connection.client),
         duration(evidence.age_ms(period.since)),
         counted(
-            evidence.waiting().map(|(it, _)| it.lag()).sum::<u64>(),
+            evidence
+                .waiting()
+                .map(|(partition, _)| partition.lag())
+                .sum::<u64>(),
             "record"
         ),
     );
@@ -83,7 +88,9 @@ impl<'a> Trend<'a> {
     }
 
     fn is_growing(&self) -> bool {
-        self.produced > self.consumed.saturating_add(self.consumed / 10)
+        // A sample follows its commit by up to one sampling interval.
+        let margin = self.produced.saturating_mul(SAMPLE_DELAY_MS) / self.elapsed_ms;
+        self.produced > self.consumed.saturating_add(margin)
     }
 
     fn per_second(&self, records: i64) -> String {
@@ -95,7 +102,7 @@ impl<'a> Trend<'a> {
 pub(super) fn growing_lag(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let trends = evidence
         .waiting()
-        .filter_map(|(it, track)| Trend::of(evidence, it, track));
+        .filter_map(|(partition, track)| Trend::of(evidence, partition, track));
     let trends = Vec::from_iter(trends);
     let worst = trends.iter().max_by_key(|trend| trend.partition.lag())?;
     if let Some(diagnosis) = hot_partition(evidence, worst) {
@@ -104,15 +111,15 @@ pub(super) fn growing_lag(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let total = Trend {
         produced: trends
             .iter()
-            .map(|it| it.produced * worst.elapsed_ms / it.elapsed_ms)
+            .map(|trend| trend.produced * worst.elapsed_ms / trend.elapsed_ms)
             .sum(),
         consumed: trends
             .iter()
-            .map(|it| it.consumed * worst.elapsed_ms / it.elapsed_ms)
+            .map(|trend| trend.consumed * worst.elapsed_ms / trend.elapsed_ms)
             .sum(),
         ..*worst
     };
-    let topics = BTreeSet::from_iter(trends.iter().map(|it| &it.partition.topic));
+    let topics = BTreeSet::from_iter(trends.iter().map(|trend| &trend.partition.topic));
     let summary = format!(
         "The group is falling behind in {} of {}: {} records arrive per second, and it consumes {}.",
         counted(trends.len(), "partition"),
@@ -132,20 +139,23 @@ fn hot_partition(evidence: &Evidence<'_>, trend: &Trend<'_>) -> Option<Diagnosis
         evidence
             .partitions
             .iter()
-            .filter(|it| it.topic == hot.topic),
+            .filter(|partition| partition.topic == hot.topic),
     );
     // Without new records, compare those in the log.
     let (own, all) = match trend.produced_in_topic {
         ..=0 => (
             hot.end()?,
-            topic.iter().map(|it| it.end()).sum::<Option<i64>>()?,
+            topic
+                .iter()
+                .map(|partition| partition.end())
+                .sum::<Option<i64>>()?,
         ),
         produced => (trend.produced, produced),
     };
     let others = i64::try_from(topic.len() - 1).ok()?;
     let is_skewed =
         others > 0 && own.saturating_mul(others) >= HOT_FACTOR.saturating_mul(all - own);
-    let has_most_lag = 2 * hot.lag() > topic.iter().map(|it| it.lag()).sum();
+    let has_most_lag = 2 * hot.lag() > topic.iter().map(|partition| partition.lag()).sum();
     let gained = (trend.consumed - trend.produced).saturating_mul(CATCH_UP_MS / trend.elapsed_ms);
     let summary = format!(
         "{hot} gets {} % of its topic's records and is {} behind: {} arrive per second, and its one consumer handles {}.",

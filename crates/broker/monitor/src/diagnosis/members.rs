@@ -8,7 +8,10 @@ use ottla_types::{Cause, GroupState, GroupStatus, MonotonicMs};
 use crate::activity::Beginning;
 
 use super::{
-    evidence::{Evidence, Partition, STALL_MS},
+    clients::Reader,
+    evidence::Evidence,
+    history::{STALL_MS, Track},
+    measured::Partition,
     sessions::{End, Session, series},
     text::{self, counted, duration, finding, stuck, warning, with_records},
 };
@@ -18,7 +21,7 @@ const WINDOW_MS: u64 = 180_000;
 /// A repetition has stopped if it has not recurred within this time.
 const RECURRENCE_MS: u64 = 60_000;
 /// An automatic commit can follow the last poll by `auto.commit.interval.ms`, which defaults to 5 s.
-const LATE_COMMIT_MS: u64 = 6_000;
+pub(super) const LATE_COMMIT_MS: u64 = 6_000;
 const SERIES_MIN: usize = 3;
 const OWN_REBALANCES_MIN: usize = 5;
 
@@ -67,25 +70,32 @@ pub(super) fn duplicate_instance_id(evidence: &Evidence<'_>) -> Option<Diagnosis
 /// A consumer leaves the group because it has not polled within `max.poll.interval.ms`.
 pub(super) fn evictions(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let sessions = evidence.sessions.iter();
-    let evicted = Vec::from_iter(sessions.filter(|it| is_evicted(evidence, it)));
-    let last = evicted.iter().max_by_key(|it| it.ended_at())?;
+    let evicted = Vec::from_iter(sessions.filter(|session| is_evicted(evidence, session)));
+    let last = evicted.iter().max_by_key(|session| session.ended_at())?;
     let left_at = last.ended_at()?;
-    let timeout_ms = last.record.rebalance_timeout_ms;
-    let limit = timeout_ms.map_or_else(String::new, |ms| format!(" ({})", duration(ms)));
-    let same_process = |it: &&Session<'_>| std::ptr::eq(it.connection, last.connection);
-    let mut later = evidence
+    let timeout_ms = poll_timeout_ms(evidence, last);
+    // aiokafka sends another setting as its rebalance timeout.
+    let is_poll_interval = last.client().commits_in_poll() || last.client().fetches_in_background();
+    let limit = timeout_ms.filter(|_| is_poll_interval);
+    let limit = limit.map_or_else(String::new, |ms| format!(" ({})", duration(ms)));
+    let mut members = evidence
         .sessions
         .iter()
-        .filter(|it| it.record.began_at > left_at);
-    let has_returned = later.any(|it| same_process(&it) || it.client() == last.client());
+        .filter(|session| session.was_member());
+    let has_returned = members
+        .any(|session| session.record.began_at > left_at && session.client() == last.client());
     let stalled = evidence
         .waiting()
         .filter(|(_, track)| track.moved_at <= Some(left_at));
-    let stalled = Vec::from_iter(stalled.map(|(it, _)| it.at(it.next_offset())));
+    let stalled =
+        Vec::from_iter(stalled.map(|(partition, _)| partition.at(partition.next_offset())));
     let is_recent = evidence.age_ms(left_at) < RECURRENCE_MS + 2 * timeout_ms.unwrap_or(0);
     let summary = if evicted.len() > 1 && is_recent {
         let first_at = evicted.first()?.record.began_at;
-        let has_committed = evidence.partitions.iter().any(|it| it.committed.is_some());
+        let has_committed = evidence
+            .partitions
+            .iter()
+            .any(|partition| partition.committed.is_some());
         format!(
             "The {} takes longer than max.poll.interval.ms{limit} between polls: members were evicted {} in {}{}.",
             last.name(),
@@ -115,26 +125,64 @@ pub(super) fn evictions(evidence: &Evidence<'_>) -> Option<Diagnosis> {
 
 /// Returns whether a session has ended as at a poll timeout: the process stays connected, has not
 /// committed for about that long, and has left records behind. A static member does not leave, but
-/// stops its heartbeats.
+/// stops its heartbeats, and so does librdkafka in a consumer group.
 fn is_evicted(evidence: &Evidence<'_>, session: &Session<'_>) -> bool {
     let record = session.record;
     let left_at = match session.end {
         Some((End::Left, at)) => at,
-        Some((End::Removed, at)) if record.instance_id.is_some() && !record.is_fenced => at,
+        Some((End::Removed, at))
+            if !record.is_fenced
+                && (record.instance_id.is_some() || session.client().fetches_in_background()) =>
+        {
+            at
+        }
         _ => return false,
     };
     if record.leave.is_some_and(|leave| leave.is_poll_timeout) {
         return true;
     }
-    let active_at = record.commits.map_or(record.began_at, |it| it.last_at);
-    let had_records =
-        |(_, track): (_, &super::history::Track)| track.since.ms_since(left_at) < STALL_MS / 2;
-    record.rebalance_timeout_ms.is_some_and(|timeout_ms| {
+    let active_at = record
+        .commits
+        .map_or(record.began_at, |commits| commits.last_at);
+    let had_records = |(_, track): (_, &Track)| track.since.ms_since(left_at) < STALL_MS / 2;
+    poll_timeout_ms(evidence, session).is_some_and(|timeout_ms| {
         // The timeout runs from the last poll, which may have preceded the end of the join.
         left_at.ms_since(record.began_at) + LATE_COMMIT_MS >= timeout_ms
             && left_at.ms_since(active_at) + LATE_COMMIT_MS >= timeout_ms
             && evidence.waiting().any(had_records)
     })
+}
+
+fn poll_timeout_ms(evidence: &Evidence<'_>, session: &Session<'_>) -> Option<u64> {
+    session
+        .record
+        .rebalance_timeout_ms
+        .or(evidence.history.rebalance_timeout_ms)
+}
+
+/// The group's last member has stopped its heartbeats, but has not disconnected.
+pub(super) fn silent_member(evidence: &Evidence<'_>) -> Option<Diagnosis> {
+    let members = evidence
+        .sessions
+        .iter()
+        .filter(|session| session.was_member());
+    let last = members.max_by_key(|session| session.record.seen_at)?;
+    let is_silent =
+        matches!(last.end, Some((End::Removed, _))) && last.connection.closed_at.is_none();
+    let stalled = evidence
+        .waiting()
+        .filter(|(_, track)| evidence.age_ms(track.unmoved_since()) >= STALL_MS);
+    let stalled =
+        Vec::from_iter(stalled.map(|(partition, _)| partition.at(partition.next_offset())));
+    let summary = format!(
+        "The {} stopped sending heartbeats {} ago without disconnecting, and the group is still at {}.",
+        last.name(),
+        duration(evidence.age_ms(last.record.seen_at)),
+        text::locations(&stalled),
+    );
+    let advice = "Its handler blocks the event loop, or its process or host is frozen or cut off.";
+    (is_silent && evidence.group?.members().is_empty() && !stalled.is_empty())
+        .then(|| with_records(stuck(Cause::SlowHandler, summary, advice), stalled))
 }
 
 /// One process after another is sent the same record, and ends without committing it.
@@ -143,7 +191,11 @@ pub(super) fn crash_loop(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let mut most = 0;
     let mut restarts = Vec::new();
     for (partition, track) in evidence.waiting() {
-        let (offset, deliveries) = redeliveries(evidence, partition);
+        let Redeliveries {
+            offset,
+            count: deliveries,
+            has_aborted,
+        } = Redeliveries::of(evidence, partition);
         if deliveries < 2 || deliveries < most {
             continue;
         }
@@ -163,9 +215,11 @@ pub(super) fn crash_loop(evidence: &Evidence<'_>) -> Option<Diagnosis> {
         );
         let crashes = ended
             .iter()
-            .filter(|it| matches!(it.end, Some((End::Disconnected, _))));
+            .filter(|session| matches!(session.end, Some((End::Disconnected, _))));
         let needed = if crashes.count() >= 2 { 2 } else { SERIES_MIN };
+        // Every run of a job is sent the records of an aborted transaction at the end of the log.
         if ended.len().min(deliveries) < needed
+            || (has_aborted && needed == SERIES_MIN)
             || (partition.committed.is_none() && has_survivor(evidence, &ended))
             || has_recovered(evidence, partition, &ended)
         {
@@ -193,50 +247,78 @@ pub(super) fn crash_loop(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     ))
 }
 
-/// Returns the offset at which the group resumes, and how often its clients were sent that record.
-pub(super) fn redeliveries(evidence: &Evidence<'_>, partition: &Partition) -> (i64, usize) {
-    let readers = evidence.readers(partition);
-    let served = readers.iter().filter(|it| it.reading.deliveries > 0);
-    let last = served.clone().max_by_key(|it| it.reading.fetched_at);
-    let offset = partition
-        .committed
-        .or(last.map(|it| it.reading.restart_offset.get()));
-    let offset = offset.unwrap_or_default();
-    let repeated = served.filter(|it| it.reading.restart_offset.get() == offset);
-    // Every run is sent the records of an aborted transaction at the end of the log.
-    let repeated = repeated.filter(|it| !it.reading.has_aborted);
-    (
-        offset,
-        repeated.map(|it| it.reading.deliveries as usize).sum(),
-    )
+/// How often a group's clients were sent the record at which the group resumes.
+pub(super) struct Redeliveries {
+    pub(super) offset: i64,
+    count: usize,
+    /// Whether aborted records came with it.
+    has_aborted: bool,
+}
+
+impl Redeliveries {
+    pub(super) fn of(evidence: &Evidence<'_>, partition: &Partition) -> Redeliveries {
+        let readers = evidence.readers(partition).into_iter();
+        let served = Vec::from_iter(readers.filter(|reader| reader.reading.deliveries > 0));
+        let last = served
+            .iter()
+            .map(|reader| reader.reading)
+            .max_by_key(|reading| reading.fetched_at);
+        let offset = partition
+            .committed
+            .or(last.map(|reading| reading.restart_offset.get()));
+        let offset = offset.unwrap_or_default();
+        let counts = served.iter().map(
+            |Reader {
+                 connection,
+                 reading,
+             }| {
+                if reading.restart_offset.get() == offset {
+                    return reading.deliveries as usize;
+                }
+                // The first process that fails has begun earlier.
+                let has_passed = reading.restart_offset.get() < offset
+                    && (reading.offset.get() > offset || reading.has_records);
+                usize::from(has_passed && connection.closed_at.is_some())
+            },
+        );
+        let has_repeated = served
+            .iter()
+            .any(|reader| reader.reading.restart_offset.get() == offset);
+        Redeliveries {
+            offset,
+            count: if has_repeated { counts.sum() } else { 0 },
+            has_aborted: last.is_some_and(|reading| reading.has_aborted),
+        }
+    }
 }
 
 /// Returns whether the partition's member has outlived those of `ended` by far.
 fn has_recovered(evidence: &Evidence<'_>, partition: &Partition, ended: &[&Session<'_>]) -> bool {
     let lives = ended
         .iter()
-        .filter_map(|it| Some(it.ended_at()?.ms_since(it.record.began_at)));
+        .filter_map(|session| Some(session.ended_at()?.ms_since(session.record.began_at)));
     let longest_ms = lives.max().unwrap_or(0);
-    let last_end = ended.last().and_then(|it| it.ended_at());
+    let last_end = ended.last().and_then(|session| session.ended_at());
     evidence.owner(partition).is_some()
         && last_end.is_some_and(|at| evidence.age_ms(at) > RECURRENCE_MS + 2 * longest_ms)
 }
 
 /// Returns whether a live member has been in the group since the first of `ended` has ended.
 fn has_survivor(evidence: &Evidence<'_>, ended: &[&Session<'_>]) -> bool {
-    let first_end = ended.first().and_then(|it| it.ended_at());
+    let first_end = ended.first().and_then(|session| session.ended_at());
     evidence
         .live()
-        .any(|it| Some(it.record.began_at) <= first_end)
+        .any(|session| Some(session.record.began_at) <= first_end)
 }
 
 /// A client joins and leaves again and again, or keeps starting rebalances.
 pub(super) fn endless_rebalances(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let is_recent = |at: MonotonicMs| evidence.age_ms(at) < WINDOW_MS;
     // The restart of a static member causes no rebalance.
-    let recent = evidence.sessions.iter().filter(|it| {
-        it.ended_at().is_some_and(is_recent)
-            && (it.record.instance_id.is_none() || matches!(it.end, Some((End::Removed, _))))
+    let recent = evidence.sessions.iter().filter(|session| {
+        session.ended_at().is_some_and(is_recent)
+            && (session.record.instance_id.is_none()
+                || matches!(session.end, Some((End::Removed, _))))
     });
     let ended = series(recent);
     let (summary, advice) = if ended.len() >= SERIES_MIN {
@@ -245,7 +327,7 @@ pub(super) fn endless_rebalances(evidence: &Evidence<'_>) -> Option<Diagnosis> {
         own_rebalances(evidence)?
     };
     let mut waiting = evidence.waiting();
-    let status = if waiting.any(|(_, it)| evidence.age_ms(it.unmoved_since()) >= STALL_MS) {
+    let status = if waiting.any(|(_, track)| evidence.age_ms(track.unmoved_since()) >= STALL_MS) {
         GroupStatus::Stuck
     } else {
         GroupStatus::Warning
@@ -261,8 +343,12 @@ fn comings_and_goings(
     let (end, ended_at) = last.end?;
     // A job that runs alone, and ends cleanly or with nothing left to read, disturbs nobody.
     let harms_itself = match end {
-        End::Closed => false,
-        End::Left | End::Disconnected => evidence.waiting().next().is_some(),
+        End::Closed | End::Left => false,
+        // Without progress, it is a crash loop for which the evidence is still missing.
+        End::Disconnected => {
+            let mut moves = evidence.waiting().filter_map(|(_, track)| track.moved_at);
+            moves.any(|at| at > last.record.began_at)
+        }
         End::Removed => true,
     };
     if evidence.age_ms(ended_at) >= RECURRENCE_MS
@@ -300,19 +386,22 @@ fn comings_and_goings(
 
 fn own_rebalances(evidence: &Evidence<'_>) -> Option<(String, &'static str)> {
     // After any join or leave, the members of a cooperative group rejoin by themselves (KIP-429).
-    let changes = evidence.sessions.iter().filter(|it| it.was_member());
+    let changes = evidence
+        .sessions
+        .iter()
+        .filter(|session| session.was_member());
     let changed_at = changes
-        .map(|it| it.ended_at().unwrap_or(it.record.began_at))
+        .map(|session| session.ended_at().unwrap_or(session.record.began_at))
         .max()?;
     let counts = evidence.live().map(|session| {
         let times = session.record.own_rebalances.iter().copied();
-        let times = times.filter(|at| *at > changed_at && evidence.age_ms(*at) < WINDOW_MS);
+        let times = times.filter(|at| *at > changed_at && evidence.age_ms(*at) < RECURRENCE_MS);
         (session, Vec::from_iter(times))
     });
     // The others follow the member that starts a rebalance.
     let (session, times) =
-        counts.max_by_key(|(_, it)| (it.len(), std::cmp::Reverse(it.first().copied())))?;
-    if times.len() < OWN_REBALANCES_MIN || evidence.age_ms(*times.last()?) >= RECURRENCE_MS {
+        counts.max_by_key(|(_, times)| (times.len(), std::cmp::Reverse(times.first().copied())))?;
+    if times.len() < OWN_REBALANCES_MIN {
         return None;
     }
     let summary = format!(
@@ -345,17 +434,23 @@ pub(super) fn blocked_rebalance(evidence: &Evidence<'_>) -> Option<Diagnosis> {
 
 /// Some members have no partition, because there are too few.
 pub(super) fn idle_members(evidence: &Evidence<'_>) -> Option<Diagnosis> {
-    let group = evidence.group.filter(|it| it.state == GroupState::Stable)?;
+    let group = evidence
+        .group
+        .filter(|group| group.state == GroupState::Stable)?;
     let members = group.members().len();
     // A rolling restart may start a new member before it stops an old one.
-    let mut sessions = evidence.sessions.iter().filter(|it| it.was_member());
+    let mut sessions = evidence
+        .sessions
+        .iter()
+        .filter(|session| session.was_member());
     let is_settled = evidence.live().count() == members
-        && sessions
-            .all(|it| evidence.age_ms(it.ended_at().unwrap_or(it.record.began_at)) >= STALL_MS);
+        && sessions.all(|session| {
+            evidence.age_ms(session.ended_at().unwrap_or(session.record.began_at)) >= STALL_MS
+        });
     let assignments = group
         .members()
         .iter()
-        .filter_map(|it| it.partitions.as_ref());
+        .filter_map(|member| member.partitions.as_ref());
     let idle = assignments
         .filter(|partitions| partitions.is_empty())
         .count();

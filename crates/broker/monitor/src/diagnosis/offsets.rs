@@ -1,17 +1,20 @@
 //! The causes that lie in the partition: its leader, its bounds and its open transactions.
 
 use ottla_stats::Diagnosis;
-use ottla_types::{Cause, GroupStatus};
+use ottla_types::{Cause, GroupStatus, MonotonicMs};
 
 use super::{
-    evidence::{Evidence, Partition},
+    evidence::Evidence,
+    measured::Partition,
     text::{self, counted, finding, stuck, warning, with_records},
 };
 
 /// A failover takes far less than this.
 const OFFLINE_MS: u64 = 9_000;
-/// How long a transaction must have held back a consumer.
-const TRANSACTION_MS: u64 = 19_000;
+/// How long a transaction must have been open. Producers that commit every 30 s are common.
+const TRANSACTION_MS: u64 = 39_000;
+/// A consumer fetches within this time of looking up its offsets.
+const START_MS: u64 = 10_000;
 /// How long a consumer that has skipped lost records is reported.
 const SKIP_MS: u64 = 600_000;
 
@@ -21,7 +24,7 @@ pub(super) const TRANSACTION_ADVICE: &str = "Find it with `ottla transaction lis
 pub(super) fn offline_partition(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     evidence.live().next()?;
     let offline = Vec::from_iter(evidence.partitions.iter().filter(|partition| {
-        let since = evidence.track(partition).map(|it| it.unchanged_since);
+        let since = evidence.track(partition).map(|track| track.unchanged_since);
         !partition.has_leader && since.is_some_and(|at| evidence.age_ms(at) >= OFFLINE_MS)
     }));
     let verb = if offline.len() == 1 { "has" } else { "have" };
@@ -38,7 +41,7 @@ pub(super) fn out_of_range(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let found = evidence
         .partitions
         .iter()
-        .filter_map(|it| outside_log(evidence, it));
+        .filter_map(|partition| outside_log(evidence, partition));
     // The first of the worst.
     found.min_by_key(|diagnosis| diagnosis.status != GroupStatus::Stuck)
 }
@@ -47,24 +50,26 @@ fn outside_log(evidence: &Evidence<'_>, partition: &Partition) -> Option<Diagnos
     let backlog = partition.backlog?;
     let log = backlog.log_start_offset.get()..=backlog.log_end_offset.get();
     let readers = evidence.readers(partition);
-    let last = readers.iter().max_by_key(|it| it.reading.fetched_at);
-    let refused = last.and_then(|it| it.reading.out_of_range);
+    let last = readers
+        .iter()
+        .max_by_key(|reader| reader.reading.fetched_at);
+    let refused = last.and_then(|reader| reader.reading.out_of_range);
     let refused = refused.filter(|(_, at)| evidence.age_ms(*at) < SKIP_MS);
     // A member that has not asked for the committed offsets keeps its own elsewhere.
     let owner = evidence.owner(partition);
-    let uses_offsets =
-        owner.is_none_or(|it| it.connection.offset_lookup.is_some() && evidence.is_complete);
+    let uses_offsets = owner
+        .is_none_or(|session| session.connection.offset_lookup.is_some() && evidence.is_complete);
     let committed = partition.committed.filter(|_| uses_offsets);
     let offsets = committed
         .into_iter()
         .chain(refused.map(|(offset, _)| offset.get()));
     let offset = offsets.into_iter().find(|offset| !log.contains(offset))?;
     // A consumer that is ahead of its commit has read what retention has removed since.
-    let has_passed = last.is_some_and(|it| it.reading.first_offset.get() <= offset);
+    let has_passed = last.is_some_and(|reader| reader.reading.first_offset.get() <= offset);
     if offset < *log.start() && refused.is_none() && has_passed {
         return None;
     }
-    let (status, consequence) = match last.map(|it| it.reading) {
+    let (status, consequence) = match last.map(|reader| reader.reading) {
         Some(reading) if reading.is_out_of_range() => (
             GroupStatus::Stuck,
             ", and its consumer does not reset".to_owned(),
@@ -88,7 +93,7 @@ fn outside_log(evidence: &Evidence<'_>, partition: &Partition) -> Option<Diagnos
     } else {
         let fact = format!("ends at {}", backlog.high_watermark);
         let advice = "Set a valid offset with `ottla group reset-offsets`. Check whether the \
-            application commits the offsets of another partition, topic or cluster.";
+            topic was created anew, or whether the application commits the offsets of another partition, topic or cluster.";
         (Cause::OffsetBeyondEnd, fact, advice)
     };
     let summary =
@@ -146,17 +151,17 @@ pub(super) fn started_at_latest(evidence: &Evidence<'_>) -> Option<Diagnosis> {
             evidence.group?.untouched.contains(&partition.id) && partition.is_caught_up()
         } else {
             let owner = evidence.owner(partition)?;
+            let lookup = owner.connection.offset_lookup.as_ref()?;
+            // After a change of the leader, any consumer that has caught up begins at the end.
+            let is_start = |at: MonotonicMs| at.ms_since(lookup.at) < START_MS;
             let readers = evidence.readers_of(owner.client(), partition);
-            let mut open = readers
-                .filter(|it| it.connection.closed_at.is_none())
-                .peekable();
-            owner
-                .connection
-                .offset_lookup
-                .as_ref()
-                .is_some_and(|it| !it.found_any)
-                && open.peek().is_some()
-                && open.all(|it| it.reading.began_at_end && it.reading.served_at.is_none())
+            let open = readers.filter(|reader| reader.connection.closed_at.is_none());
+            let mut readings = open.map(|reader| reader.reading).peekable();
+            !lookup.found_any
+                && readings.peek().is_some()
+                && readings.all(|reading| {
+                    reading.began_at_end.is_some_and(is_start) && reading.served_at.is_none()
+                })
         };
         if !began_at_end {
             return None;

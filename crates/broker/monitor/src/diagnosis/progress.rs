@@ -6,7 +6,9 @@ use ottla_stats::Diagnosis;
 use ottla_types::{GroupState, GroupStatus};
 
 use super::{
-    evidence::{Evidence, Group, Partition, STALL_MS},
+    evidence::Evidence,
+    history::STALL_MS,
+    measured::{Group, Partition},
     sessions::End,
     text::{self, counted, duration},
 };
@@ -14,7 +16,7 @@ use super::{
 pub(super) fn describe(evidence: &Evidence<'_>, group: &Group) -> Diagnosis {
     let (status, summary) = if let Some(reason) = lacks_evidence(evidence, group) {
         (GroupStatus::Unknown, reason)
-    } else if group.members().is_empty() && !is_advancing(evidence) {
+    } else if group.members().is_empty() && !has_outside_reader(evidence) {
         (GroupStatus::Idle, without_members(evidence))
     } else if !group.members().is_empty() && !group.has_consumers() {
         (
@@ -30,12 +32,17 @@ pub(super) fn describe(evidence: &Evidence<'_>, group: &Group) -> Diagnosis {
 }
 
 fn lacks_evidence(evidence: &Evidence<'_>, group: &Group) -> Option<String> {
-    let silent = evidence.partitions.iter().filter(|it| it.backlog.is_none());
+    let silent = evidence
+        .partitions
+        .iter()
+        .filter(|partition| partition.backlog.is_none());
     let silent = Vec::from_iter(silent);
     let mut sessions = evidence.sessions.iter();
     if group.members.is_none() || group.subscribed.is_none() {
         Some("The group is too large to be diagnosed.".to_owned())
-    } else if let Some(dead) = sessions.find(|it| it.member.is_some() && it.end.is_some()) {
+    } else if let Some(dead) =
+        sessions.find(|session| session.member.is_some() && session.end.is_some())
+    {
         Some(format!(
             "The {} disconnected {} ago without leaving, so its partitions wait until it returns or its session times out.",
             dead.name(),
@@ -63,9 +70,12 @@ fn lacks_evidence(evidence: &Evidence<'_>, group: &Group) -> Option<String> {
 
 /// Returns whether a consumer outside the group, which assigns its partitions itself, commits.
 fn is_advancing(evidence: &Evidence<'_>) -> bool {
-    let running = evidence.sessions.iter().filter(|it| it.end.is_none());
-    let mut commits = running.filter_map(|it| it.record.commits);
-    commits.any(|it| it.changes > 1 && evidence.age_ms(it.changed_at) < STALL_MS)
+    let running = evidence
+        .sessions
+        .iter()
+        .filter(|session| session.end.is_none());
+    let mut commits = running.filter_map(|session| session.record.commits);
+    commits.any(|commits| commits.changes > 1 && evidence.age_ms(commits.changed_at) < STALL_MS)
 }
 
 fn without_members(evidence: &Evidence<'_>) -> String {
@@ -74,8 +84,13 @@ fn without_members(evidence: &Evidence<'_>) -> String {
         1 => "1 record waits".to_owned(),
         lag => format!("{lag} records wait"),
     };
-    let ended = evidence.sessions.iter().filter(|it| it.was_member());
-    let last = ended.filter_map(|it| it.end).max_by_key(|(_, at)| *at);
+    let ended = evidence
+        .sessions
+        .iter()
+        .filter(|session| session.was_member());
+    let last = ended
+        .filter_map(|session| session.end)
+        .max_by_key(|(_, at)| *at);
     let last = last.map_or_else(String::new, |(end, at)| {
         let how = match end {
             End::Closed | End::Left => "left",
@@ -90,26 +105,38 @@ fn without_members(evidence: &Evidence<'_>) -> String {
 /// Returns why it is unknown whether some partition with records is being consumed.
 fn lacks_progress(evidence: &Evidence<'_>) -> Option<String> {
     let is_recent = |at| evidence.age_ms(at) < STALL_MS;
-    let waiting = evidence.partitions.iter().filter(|it| it.has_records());
+    let waiting = evidence
+        .partitions
+        .iter()
+        .filter(|partition| partition.has_records());
     let mut unproven = waiting.filter(|partition| {
-        let commits = evidence.owner(partition).and_then(|it| it.record.commits);
+        let commits = evidence
+            .owner(partition)
+            .and_then(|session| session.record.commits);
         let has_moved = evidence.track(partition).is_some_and(|track| {
             let caught_up_at =
                 (track.was_caught_up && partition.committed.is_some()).then_some(track.since);
             track.moved_at.or(caught_up_at).is_some_and(is_recent)
         });
+        let is_new = evidence
+            .track(partition)
+            .is_none_or(|track| is_recent(track.unchanged_since));
+        let waits_its_turn = (is_new || evidence.is_busy())
+            && commits.is_some_and(|commits| commits.changes > 1 && is_recent(commits.changed_at));
         !has_moved
-            && !commits.is_some_and(|it| it.changes > 1 && is_recent(it.changed_at))
+            && !waits_its_turn
+            && !is_skipped(evidence, partition)
             && (evidence.owner(partition).is_some() || !is_advancing(evidence))
     });
     let partition = unproven.next()?;
     let readers = evidence.readers(partition);
-    let reader = readers.iter().find(|it| {
-        it.connection.closed_at.is_none() && it.reading.offset.get() > partition.next_offset()
+    let reader = readers.iter().find(|reader| {
+        reader.connection.closed_at.is_none()
+            && reader.reading.offset.get() > partition.next_offset()
     });
     let watched_ms = evidence
         .track(partition)
-        .map_or(0, |it| evidence.age_ms(it.unchanged_since));
+        .map_or(0, |track| evidence.age_ms(track.unchanged_since));
     Some(match (reader, partition.committed) {
         (Some(reader), None) => format!(
             "The group has fetched {partition} up to offset {}, but has never committed, so the brokers cannot see whether it handles the records. That is normal if it keeps its offsets elsewhere.",
@@ -130,8 +157,39 @@ fn lacks_progress(evidence: &Evidence<'_>) -> Option<String> {
     })
 }
 
+/// Returns whether a group that commits has begun at the end of a partition that has been quiet since.
+fn is_skipped(evidence: &Evidence<'_>, partition: &Partition) -> bool {
+    let commits = evidence
+        .owner(partition)
+        .and_then(|session| session.record.commits);
+    let mut readings = evidence
+        .readers(partition)
+        .into_iter()
+        .map(|reader| reader.reading);
+    partition.committed.is_none()
+        && commits.is_some()
+        && readings.any(|reading| reading.began_at_end.is_some() && reading.served_at.is_none())
+}
+
+/// Returns whether a consumer outside the group, which assigns its partitions itself, is connected.
+fn has_outside_reader(evidence: &Evidence<'_>) -> bool {
+    let running = evidence
+        .sessions
+        .iter()
+        .filter(|session| session.end.is_none());
+    let is_reading = |partition| {
+        let mut readers = evidence.readers(partition).into_iter();
+        readers.any(|reader| reader.connection.closed_at.is_none())
+    };
+    is_advancing(evidence) || (running.count() > 0 && evidence.partitions.iter().any(is_reading))
+}
+
 fn healthy(evidence: &Evidence<'_>) -> String {
-    let lag: u64 = evidence.partitions.iter().map(Partition::lag).sum();
+    let committed = evidence
+        .partitions
+        .iter()
+        .filter(|partition| partition.committed.is_some());
+    let lag: u64 = committed.map(Partition::lag).sum();
     if lag > 0 {
         return format!(
             "The group is consuming, and is {} behind.",
@@ -139,7 +197,11 @@ fn healthy(evidence: &Evidence<'_>) -> String {
         );
     }
     let topics = evidence.partitions.chunk_by(|a, b| a.topic == b.topic);
-    let unused = topics.filter(|partitions| partitions.iter().all(|it| it.end() == Some(0)));
+    let unused = topics.filter(|partitions| {
+        partitions
+            .iter()
+            .all(|partition| partition.end() == Some(0))
+    });
     let unused = BTreeSet::from_iter(unused.map(|partitions| &partitions[0].topic));
     if unused.is_empty() {
         return "The group has consumed every record.".to_owned();

@@ -9,7 +9,9 @@ use ottla_types::{Cause, GroupStatus};
 use crate::activity::{Connection, ErrorKind, GroupUse, RecentError};
 
 use super::{
-    evidence::{Evidence, STALL_MS},
+    evidence::Evidence,
+    history::STALL_MS,
+    measured::Group,
     text::{self, finding, stuck, warning},
 };
 
@@ -54,7 +56,7 @@ impl Refusal<'_> {
 /// A consumer of the group lacks an ACL.
 pub(super) fn access_denied(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let mut refusals = refusals(evidence).into_iter();
-    refusals.find_map(|it| denial(evidence, it, GroupStatus::Stuck))
+    refusals.find_map(|refusal| denial(evidence, refusal, GroupStatus::Stuck))
 }
 
 /// A client that has never been in the group lacks an ACL. Anybody can name a group, so this is
@@ -65,8 +67,8 @@ pub(super) fn stranger_denied(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     }
     let naming = evidence.clients.naming(evidence.group_id).iter();
     let refusals = naming.flat_map(|connection| of_connection(connection));
-    let mut refusals = refusals.filter(|it| it.recent.error.topic().is_none());
-    refusals.find_map(|it| denial(evidence, it, GroupStatus::Warning))
+    let mut refusals = refusals.filter(|refusal| refusal.recent.error.topic().is_none());
+    refusals.find_map(|refusal| denial(evidence, refusal, GroupStatus::Warning))
 }
 
 fn denial(evidence: &Evidence<'_>, refusal: Refusal<'_>, status: GroupStatus) -> Option<Diagnosis> {
@@ -99,7 +101,7 @@ fn denial(evidence: &Evidence<'_>, refusal: Refusal<'_>, status: GroupStatus) ->
 /// The coordinator does not admit a consumer because of its settings.
 pub(super) fn join_refused(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let mut refusals = refusals(evidence).into_iter();
-    let refusal = refusals.find(|it| it.recent.error.kind == ErrorKind::JoinRefused)?;
+    let refusal = refusals.find(|refusal| refusal.recent.error.kind == ErrorKind::JoinRefused)?;
     let summary = format!(
         "The {} cannot join the group: {}.",
         refusal.client(),
@@ -120,8 +122,8 @@ pub(super) fn join_refused(evidence: &Evidence<'_>) -> Option<Diagnosis> {
 pub(super) fn missing_topic(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let advice = "Correct the name in the consumer, or create the topic.";
     let refusals = refusals(evidence);
-    let asked = refusals.iter().filter(|it| it.is_missing_topic());
-    let asked = asked.filter_map(|it| it.recent.error.topic());
+    let asked = refusals.iter().filter(|refusal| refusal.is_missing_topic());
+    let asked = asked.filter_map(|refusal| refusal.recent.error.topic());
     let subscribed = evidence.group.and_then(|group| group.subscribed.as_ref());
     let names = subscribed
         .into_iter()
@@ -131,7 +133,7 @@ pub(super) fn missing_topic(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let missing = BTreeSet::from_iter(names.filter(|name| !(evidence.topic_exists)(name)));
     // Give a consumer that creates its topics the time to do so.
     let mut live = evidence.live();
-    let settled = live.find(|it| evidence.age_ms(it.record.began_at) >= STARTUP_MS);
+    let settled = live.find(|session| evidence.age_ms(session.record.began_at) >= STARTUP_MS);
     if missing.is_empty() {
         let is_empty = subscribed?.is_empty() && evidence.group?.has_consumers();
         let summary = format!(
@@ -142,7 +144,7 @@ pub(super) fn missing_topic(evidence: &Evidence<'_>) -> Option<Diagnosis> {
             name of a topic that the consumer may describe.";
         return is_empty.then(|| warning(Cause::MissingTopic, summary, advice));
     }
-    let client = match refusals.iter().find(|it| it.is_missing_topic()) {
+    let client = match refusals.iter().find(|refusal| refusal.is_missing_topic()) {
         Some(refusal) if evidence.live().next().is_none() => refusal.client(),
         _ => settled?.name(),
     };
@@ -169,7 +171,8 @@ pub(super) fn fetch_refused(evidence: &Evidence<'_>) -> Option<Diagnosis> {
     let mut stalled = evidence.waiting();
     let is_stalled = stalled.any(|(_, track)| evidence.age_ms(track.unmoved_since()) >= STALL_MS);
     let refusals = refusals(evidence).into_iter();
-    let mut recent = refusals.filter(|it| evidence.age_ms(it.recent.last_at) < REFUSAL_MS);
+    let mut recent =
+        refusals.filter(|refusal| evidence.age_ms(refusal.recent.last_at) < REFUSAL_MS);
     recent.find_map(|refusal| {
         let client = refusal.client();
         let is_current = is_stalled && evidence.age_ms(refusal.recent.last_at) < STALL_MS;
@@ -208,32 +211,50 @@ fn refusals<'a>(evidence: &Evidence<'a>) -> Vec<Refusal<'a>> {
     let mut refusals = Vec::new();
     let has_members = evidence.live().next().is_some();
     let sessions = evidence.sessions.iter();
-    let principals = BTreeSet::from_iter(sessions.map(|it| &it.client().principal));
+    let principals = BTreeSet::from_iter(sessions.map(|session| &session.client().principal));
     let naming = evidence.clients.naming(evidence.group_id).iter().rev();
     let naming = naming.filter(|connection| {
-        let is_owner = |group: &super::Group| group.owner == connection.client.tenant();
+        let is_owner = |group: &Group| group.owner == connection.client.tenant();
         evidence.group.is_none_or(is_owner) || principals.contains(&connection.client.principal)
     });
     for connection in naming.take(NAMING_MAX) {
         let mut own = Vec::from_iter(of_connection(connection));
-        if !has_members && !connection.sessions.iter().any(|it| it.commits.is_some()) {
+        if !has_members
+            && !connection
+                .sessions
+                .iter()
+                .any(|session| session.commits.is_some())
+        {
             own.extend(companions(evidence, connection).flat_map(of_connection));
         }
-        refusals.extend(own.into_iter().filter(|it| is_unresolved(evidence, it)));
+        refusals.extend(
+            own.into_iter()
+                .filter(|refusal| is_unresolved(evidence, refusal)),
+        );
     }
     // An error about one of the group's own topics is its error on any connection of its clients.
-    let topics = BTreeSet::from_iter(evidence.partitions.iter().map(|it| &*it.topic));
-    let clients = BTreeSet::from_iter(evidence.sessions.iter().map(|it| it.client()));
+    let topics = BTreeSet::from_iter(
+        evidence
+            .partitions
+            .iter()
+            .map(|partition| &*partition.topic),
+    );
+    let clients = BTreeSet::from_iter(evidence.sessions.iter().map(|session| session.client()));
     for client in clients {
         let connections = evidence.clients.connections(client).iter();
         let unnamed = connections.filter(|connection| connection.group == GroupUse::None);
-        refusals.extend(unnamed.flat_map(|it| of_connection(it)).filter(|it| {
-            it.recent
-                .error
-                .topic()
-                .is_some_and(|name| topics.contains(name))
-                && is_unresolved(evidence, it)
-        }));
+        refusals.extend(
+            unnamed
+                .flat_map(|connection| of_connection(connection))
+                .filter(|refusal| {
+                    refusal
+                        .recent
+                        .error
+                        .topic()
+                        .is_some_and(|name| topics.contains(name))
+                        && is_unresolved(evidence, refusal)
+                }),
+        );
     }
     refusals
 }
@@ -250,30 +271,34 @@ fn companions<'a>(
         .connections(&connection.client)
         .iter()
         .copied();
-    let near = all.filter(|it| it.opened_at.0.abs_diff(connection.opened_at.0) < STARTUP_MS);
+    let near = all.filter(|other| other.opened_at.0.abs_diff(connection.opened_at.0) < STARTUP_MS);
     let is_clear = near
         .clone()
-        .all(|it| [&connection.group, &GroupUse::None].contains(&&it.group));
-    near.filter(move |it| is_clear && it.group == GroupUse::None)
+        .all(|other| [&connection.group, &GroupUse::None].contains(&&other.group));
+    near.filter(move |connection| is_clear && connection.group == GroupUse::None)
 }
 
 /// Returns whether the client has had no success since the error.
 fn is_unresolved(evidence: &Evidence<'_>, refusal: &Refusal<'_>) -> bool {
     let RecentError { error, last_at, .. } = refusal.recent;
     let client = &refusal.connection.client;
-    let partitions = evidence.partitions.iter();
-    let mut partitions = partitions
-        .filter(|it| Some(&*it.topic) == error.topic())
-        .peekable();
-    if partitions.peek().is_some() {
+    let partitions = error
+        .topic()
+        .map_or(&[][..], |name| evidence.partitions_of(name));
+    if !partitions.is_empty() {
         let mut readers = partitions
+            .iter()
             .take(NAMING_MAX)
-            .flat_map(|it| evidence.readers_of(client, it));
+            .flat_map(|partition| evidence.readers_of(client, partition));
         let has_fetched = readers.any(|reader| reader.reading.fetched_at > *last_at);
         // One partition can fail while the others are read.
         return !has_fetched || !matches!(error.kind, ErrorKind::Denied(_));
     }
-    let Some(newest) = evidence.sessions.iter().rfind(|it| it.was_member()) else {
+    let Some(newest) = evidence
+        .sessions
+        .iter()
+        .rfind(|session| session.was_member())
+    else {
         return true;
     };
     match (error.topic(), refusal.connection.closed_at) {

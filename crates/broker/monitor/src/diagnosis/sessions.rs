@@ -59,7 +59,7 @@ impl<'a> Session<'a> {
             let member_id = record.member_id.as_str();
             let successor = successors.insert(member_id, connection);
             let successor = successor.filter(|_| !member_id.is_empty());
-            let has_reconnected = successor.is_some_and(|it| !std::ptr::eq(it, connection));
+            let has_reconnected = successor.is_some_and(|other| !std::ptr::eq(other, connection));
             let member = members.get(member_id).copied();
             let member = member.filter(|_| successor.is_none() && record.leave.is_none());
             let end = end(now, connection, record, member.is_some());
@@ -134,7 +134,8 @@ fn end(
 pub(super) fn series<'s, 'a>(
     sessions: impl Iterator<Item = &'s Session<'a>>,
 ) -> Vec<&'s Session<'a>> {
-    let mut ended = Vec::from_iter(sessions.filter(|it| it.was_member() && it.end.is_some()));
+    let mut ended =
+        Vec::from_iter(sessions.filter(|session| session.was_member() && session.end.is_some()));
     ended.sort_by_key(|session| session.ended_at());
     let mut free_at = None;
     ended.retain(|session| {

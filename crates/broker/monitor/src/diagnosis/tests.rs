@@ -1,7 +1,7 @@
 //! Scenarios in which the evidence is incomplete or misleading. `tests/features/diagnosis` has the
 //! causes themselves, with real clients.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{net::IpAddr, ops::Range, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, advance};
 
@@ -32,6 +32,8 @@ struct World {
     partition: Partition,
     history: History,
     is_complete: bool,
+    /// The connections to a broker that has died, by the order of their opening.
+    lost_connections: Range<usize>,
 }
 
 fn id() -> PartitionId {
@@ -42,6 +44,7 @@ fn fetch(connection: &Activity, offset: i64) {
     let fetched = Fetched {
         offset: Offset::new(offset),
         has_records: offset < 1_000,
+        is_at_end: offset == 1_000,
         ..Fetched::without_offset(id())
     };
     connection.on_fetch(Instant::now(), [fetched].into_iter());
@@ -76,6 +79,7 @@ impl World {
             },
             history: History::default(),
             is_complete: true,
+            lost_connections: 0..0,
         }
     }
 
@@ -114,7 +118,8 @@ impl World {
     }
 
     fn verdict(&mut self) -> Verdict {
-        let connections = self.log.select(|connection| Some(connection.clone()));
+        let mut connections = self.log.select(|connection| Some(connection.clone()));
+        connections.drain(self.lost_connections.clone());
         let partitions = std::slice::from_ref(&self.partition);
         self.history
             .update(self.log.now(), partitions, self.group.members());
@@ -133,7 +138,7 @@ impl World {
         let found = diagnose(&evidence).unwrap();
         (
             found.status.known().unwrap(),
-            found.cause.and_then(|it| it.known()),
+            found.cause.and_then(|cause| cause.known()),
         )
     }
 
@@ -160,11 +165,11 @@ async fn a_hang_is_unknown_again_after_the_coordinator_or_the_leader_has_moved()
     let mut world = World::new();
     let member = world.join(JAVA);
     fetch(&member, 0);
-    assert_eq!(world.watch(&member, 45, || ()).await, [UNKNOWN, HANGS]);
+    assert_eq!(world.watch(&member, 60, || ()).await, [UNKNOWN, HANGS]);
     world.history = History::default();
-    assert_eq!(world.watch(&member, 45, || ()).await, [UNKNOWN, HANGS]);
+    assert_eq!(world.watch(&member, 60, || ()).await, [UNKNOWN, HANGS]);
     world.partition.leader_epoch = LeaderEpoch::saturating(9);
-    assert_eq!(world.watch(&member, 45, || ()).await, [UNKNOWN, HANGS]);
+    assert_eq!(world.watch(&member, 60, || ()).await, [UNKNOWN, HANGS]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -247,7 +252,7 @@ async fn a_stranger_cannot_make_a_group_stuck_or_hide_its_cause() {
     );
     let member = world.join(JAVA);
     fetch(&member, 0);
-    assert_eq!(world.watch(&member, 45, fail).await, [UNKNOWN, HANGS]);
+    assert_eq!(world.watch(&member, 60, fail).await, [UNKNOWN, HANGS]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -269,4 +274,25 @@ async fn a_denial_ends_with_the_next_fetch() {
     advance(STEP).await;
     fetch(&member, 0);
     assert_eq!(world.verdict(), UNKNOWN);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetches_that_were_lost_with_their_leader_prove_nothing() {
+    let mut world = World::new();
+    let member = world.join("librdkafka");
+    let on_leader = world.connect("User:app", HOST, "librdkafka");
+    member.on_offset_lookup("g", ["t"].into_iter(), false);
+    world.commit(&member, 26);
+    world.watch(&member, 20, || fetch(&on_leader, 1_000)).await;
+
+    world.lost_connections = 1..2;
+    world.partition.leader_epoch = LeaderEpoch::saturating(9);
+    assert_eq!(world.watch(&member, 120, || ()).await, [UNKNOWN]);
+    let on_new_leader = world.connect("User:app", HOST, "librdkafka");
+    assert_eq!(
+        world
+            .watch(&member, 120, || fetch(&on_new_leader, 1_000))
+            .await,
+        [UNKNOWN]
+    );
 }

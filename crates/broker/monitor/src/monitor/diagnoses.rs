@@ -76,11 +76,11 @@ impl Monitor {
             let session = connection
                 .sessions
                 .last()
-                .filter(|it| !it.member_id.is_empty())?;
+                .filter(|session| !session.member_id.is_empty())?;
             let lookup = connection
                 .offset_lookup
                 .as_ref()
-                .filter(|it| !it.found_any)?;
+                .filter(|lookup| !lookup.found_any)?;
             Some((
                 session.began_at,
                 session.group_id.clone(),
@@ -105,8 +105,12 @@ impl Monitor {
         let sessions = self.state.activity.select(|connection| {
             let sessions = connection.sessions.iter();
             let sessions = sessions.filter(|session| groups.contains_key(&session.group_id));
-            let sessions =
-                sessions.map(|it| (it.group_id.clone(), is_notable(now, connection, it)));
+            let sessions = sessions.map(|session| {
+                (
+                    session.group_id.clone(),
+                    is_notable(now, connection, session),
+                )
+            });
             let sessions = Vec::from_iter(sessions);
             (!sessions.is_empty()).then(|| (connection.client.clone(), sessions))
         });
@@ -115,7 +119,7 @@ impl Monitor {
         let mut complete = BTreeSet::new();
         let mut filter = ClientFilter::default();
         {
-            let histories = self.state.histories.lock();
+            let histories = self.state.histories.lock().await;
             for (id, group) in groups {
                 let keeps_up = histories.get(id).is_some_and(History::keeps_up);
                 if group.members().is_empty() {
@@ -132,7 +136,10 @@ impl Monitor {
             }
         }
         let is_local = |connection: &Connection| {
-            let sessions = connection.sessions.iter().map(|it| it.group_id.as_str());
+            let sessions = connection
+                .sessions
+                .iter()
+                .map(|session| session.group_id.as_str());
             let mut ids = sessions.chain(connection.group.only());
             ids.any(|id| groups.contains_key(id))
         };
@@ -175,8 +182,9 @@ impl Monitor {
         is_local: impl Fn(&Connection) -> bool,
     ) -> (Vec<Connection>, bool) {
         let activity = &self.state.activity;
-        let mut all =
-            activity.select(|it| (filter.matches(it) || is_local(it)).then(|| it.clone()));
+        let mut all = activity.select(|connection| {
+            (filter.matches(connection) || is_local(connection)).then(|| connection.clone())
+        });
         let image = self.broker.image();
         let others = image.live_brokers().map(|broker| broker.broker_id);
         let others = others
@@ -192,28 +200,32 @@ impl Monitor {
         all.extend(reports.into_iter().flatten().flatten());
         (all, is_complete)
     }
+}
 
-    /// Adds the measurement to the groups' histories, and sets their diagnoses.
+impl Observed {
+    /// Adds the measurement to the groups' histories, and sets their diagnoses. `interval` is the time
+    /// between periodic measurements.
     pub(super) fn diagnose(
         &self,
         scanned: &mut Scanned,
         image: &Image,
         backlogs: &BTreeMap<Position, Backlog>,
-        observed: &Observed,
+        histories: &mut BTreeMap<String, History>,
+        interval: Duration,
     ) {
-        let clients = Clients::new(&observed.connections);
-        let gap = (self.interval * GAP_INTERVALS).max(GAP_MIN);
+        let clients = Clients::new(&self.connections);
+        let gap = (interval * GAP_INTERVALS).max(GAP_MIN);
         let mut tracked = Ledger::new("tracked_partitions", TRACKED_MAX);
-        let mut histories = self.state.histories.lock();
         for ((id, lag), group) in scanned.lags.iter_mut().zip(scanned.states.values()) {
             let partitions = groups::diagnosed_partitions(lag, group, image, backlogs);
-            let is_current =
-                |it: &History| Duration::from_millis(observed.now.ms_since(it.updated_at)) < gap;
+            let is_current = |history: &History| {
+                Duration::from_millis(self.now.ms_since(history.updated_at)) < gap
+            };
             let mut history = histories.remove(id).filter(is_current).unwrap_or_default();
-            history.update(observed.now, &partitions, group.members());
+            history.update(self.now, &partitions, group.members());
             let surroundings = Surroundings {
                 clients: &clients,
-                is_complete: observed.complete.contains(id),
+                is_complete: self.complete.contains(id),
                 topic_exists: &|name| image.topic(name).is_some(),
             };
             let evidence = Evidence::new(id, Some(group), &partitions, &history, surroundings);
@@ -232,7 +244,7 @@ fn is_notable(now: MonotonicMs, connection: &Connection, session: &MemberSession
     let began_without_offsets = connection
         .offset_lookup
         .as_ref()
-        .is_some_and(|it| !it.found_any);
+        .is_some_and(|lookup| !lookup.found_any);
     now.ms_since(session.began_at) < NEW_MEMBER_MS
-        || (began_without_offsets && session.commits.is_none_or(|it| it.changes == 1))
+        || (began_without_offsets && session.commits.is_none_or(|commits| commits.changes == 1))
 }

@@ -50,7 +50,9 @@ impl ClientFilter {
         let clients = filter.clients.into_iter();
         ClientFilter {
             groups: filter.groups.into_iter().collect(),
-            clients: clients.map(|it| (it.principal, it.client_id)).collect(),
+            clients: clients
+                .map(|client| (client.principal, client.client_id))
+                .collect(),
         }
     }
 }
@@ -116,7 +118,7 @@ pub(crate) fn decode(
                 Some(Groups::SeveralGroups(_)) => GroupUse::Several,
             },
             readings: readings
-                .map(|it| decode_reading(it, time))
+                .map(|reading| decode_reading(reading, time))
                 .collect::<Result<_, _>>()?,
             fetched_at: connection.fetched_at.map(time),
             long_poll_until: connection.long_poll_until.map(time),
@@ -125,7 +127,7 @@ pub(crate) fn decode(
                 until: time(period.until),
                 total_ms: period.total_ms,
             }),
-            errors: errors.map(|it| decode_error(it, time)).collect(),
+            errors: errors.map(|error| decode_error(error, time)).collect(),
             ..Connection::new(Arc::new(client), time(connection.opened_at))
         })
     };
@@ -140,7 +142,7 @@ fn encode_reading((id, reading): (&PartitionId, &Reading)) -> proto::Reading {
             offset: reading.offset.get(),
         }),
         first_offset: reading.first_offset.get(),
-        began_at_end: reading.began_at_end,
+        began_at_end: reading.began_at_end.map(|at| at.0),
         served_at: reading.served_at.map(|at| at.0),
         restart_offset: reading.restart_offset.get(),
         deliveries: reading.deliveries,
@@ -161,7 +163,7 @@ fn decode_reading(
     let out_of_range = reading.out_of_range_offset.map(Offset::saturating);
     let decoded = Reading {
         first_offset: Offset::saturating(reading.first_offset),
-        began_at_end: reading.began_at_end,
+        began_at_end: reading.began_at_end.map(&time),
         served_at: reading.served_at.map(&time),
         restart_offset: Offset::saturating(reading.restart_offset),
         deliveries: reading.deliveries,
@@ -192,8 +194,11 @@ fn encode_error(recent: &RecentError) -> proto::ClientError {
     proto::ClientError {
         kind: kind.into(),
         denied_operation: denied_operation.to_owned(),
-        resource_type: error.resource().map_or("", |it| it.kind.name()).to_owned(),
-        resource_name: error.resource().map_or("", |it| it.name).to_owned(),
+        resource_type: error
+            .resource()
+            .map_or("", |field| field.kind.name())
+            .to_owned(),
+        resource_name: error.resource().map_or("", |field| field.name).to_owned(),
         api: error.api.clone(),
         code: error.code.clone(),
         reason: error.reason.clone(),
@@ -243,7 +248,7 @@ mod tests {
         let client = ClientIdentity::new("User:a", [10, 0, 0, 1].into(), "app", ["java", "4"]);
         let reading = Reading {
             first_offset: Offset::saturating(1),
-            began_at_end: true,
+            began_at_end: Some(ago(1)),
             served_at: Some(ago(2)),
             restart_offset: Offset::saturating(3),
             deliveries: 4,

@@ -89,7 +89,7 @@ fn merge(row: &mut DescribedClient, other: &DescribedClient) {
     for error in &other.errors {
         let key = (&error.api, &error.code, &error.resource);
         let mut known = row.errors.iter_mut();
-        match known.find(|it| (&it.api, &it.code, &it.resource) == key) {
+        match known.find(|known| (&known.api, &known.code, &known.resource) == key) {
             Some(known) => {
                 known.count += error.count;
                 known.age_ms = known.age_ms.min(error.age_ms);

@@ -98,7 +98,8 @@ fn add_errors(cx: &RequestContext, rows: &mut Rows, sees_all: bool) {
     let log = &cx.config().activity;
     let now = log.now();
     let mut connections = log.errors();
-    connections.sort_by_key(|it| Reverse(it.errors.last().map(|recent| recent.last_at)));
+    connections
+        .sort_by_key(|connection| Reverse(connection.errors.last().map(|recent| recent.last_at)));
     for ConnectionErrors { client, errors } in connections {
         let is_own = client.tenant() == cx.peer.tenant;
         let Some(row) = (sees_all || is_own).then(|| rows.row(&client)).flatten() else {
@@ -118,14 +119,16 @@ fn add_errors(cx: &RequestContext, rows: &mut Rows, sees_all: bool) {
             if is_own || sees_details(cx, error.resource()) {
                 added.resource = error
                     .resource()
-                    .map(|it| it.to_string())
+                    .map(|resource| resource.to_string())
                     .unwrap_or_default()
                     .into();
                 added.reason = error.reason.into();
             }
             let mut known = row.errors.iter_mut();
             let key = (&added.api, &added.code, &added.resource);
-            if let Some(known) = known.find(|it| (&it.api, &it.code, &it.resource) == key) {
+            if let Some(known) =
+                known.find(|known| (&known.api, &known.code, &known.resource) == key)
+            {
                 known.count += added.count;
             } else if row.errors.len() < ERRORS_MAX {
                 row.errors.push(added);

@@ -26,7 +26,7 @@ use crate::Admin;
 
 const GROUPS_MAX: usize = 100;
 /// A request holds its slot for at least this long. That limits the work that a client can cause on
-/// the threads that also send the brokers' heartbeats.
+/// the threads that also answer the brokers' health checks.
 const DURATION_MIN: Duration = Duration::from_millis(100);
 
 pub(crate) async fn diagnose(

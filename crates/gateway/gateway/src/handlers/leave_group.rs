@@ -33,7 +33,7 @@ pub(super) async fn handle(cx: &RequestContext, request: LeaveGroupRequest) -> L
         let is_poll_timeout = member
             .reason
             .as_deref()
-            .is_some_and(|it| it.contains("poll timeout"));
+            .is_some_and(|reason| reason.contains("poll timeout"));
         let event = MemberEvent::Left { is_poll_timeout };
         cx.record_member(&request.group_id, &member.member_id, event);
     }

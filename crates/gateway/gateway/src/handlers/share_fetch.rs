@@ -151,7 +151,7 @@ fn record_fetch(
     let fetched = partitions.iter().map(|id| {
         let delivery = outcomes
             .get(id)
-            .and_then(|it| it.fetched.as_ref()?.as_ref().ok());
+            .and_then(|outcome| outcome.fetched.as_ref()?.as_ref().ok());
         let first = delivery.and_then(|delivery| delivery.acquired.first());
         Fetched {
             offset: first.map(|acquired| acquired.offsets.start),

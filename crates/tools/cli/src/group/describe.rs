@@ -101,7 +101,11 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
     }
     for (index, group) in described.iter().enumerate() {
         let gap = if index > 0 { "\n" } else { "" };
-        if let Some(diagnosis) = group.diagnosis.as_ref().filter(|it| !it.group_exists) {
+        if let Some(diagnosis) = group
+            .diagnosis
+            .as_ref()
+            .filter(|diagnosis| !diagnosis.group_exists)
+        {
             let name = one_line(&group.group);
             print(&format!("{gap}{name}  does not exist yet\n{diagnosis}"))?;
             continue;

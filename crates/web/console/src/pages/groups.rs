@@ -61,8 +61,9 @@ fn known_lag(group: &GroupLag) -> Option<Lag> {
 }
 
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
-    params.allow(&["q", "topic", "type", "sort", "order", "page"])?;
+    params.allow(&["q", "topic", "type", "status", "sort", "order", "page"])?;
     let kind = params.choice("type", &GroupType::NAMES)?;
+    let status = params.choice("status", &GroupStatus::NAMES)?;
     let mut groups = cx.stats()?.groups().await;
     let matches = params.matcher();
     let topic = params.get("topic");
@@ -73,7 +74,9 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
             && cx.allows(Operation::Describe, Resource::group(id))
         {
             hide_topics(&cx, group);
-            if topic.is_empty() || group.topics.iter().any(|name| &**name == topic) {
+            if (topic.is_empty() || group.topics.iter().any(|name| &**name == topic))
+                && (status.is_empty() || group.diagnosis.status.name() == status)
+            {
                 rows.push((&*id, &*group));
             }
         }
