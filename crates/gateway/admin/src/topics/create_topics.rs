@@ -87,7 +87,7 @@ pub(super) fn check_all(
             return reject(ErrorCode::InvalidRequest, "duplicate topic in request");
         }
         if !cx.allows_item(Resource::CLUSTER) {
-            cx.authorize_item(Resource::topic(&topic.name))
+            cx.authorize_named_topic(Operation::Create, &topic.name)
                 .map_err(denial)?;
         }
         if partitions > PARTITIONS_MAX {

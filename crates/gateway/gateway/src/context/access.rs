@@ -24,6 +24,14 @@ use crate::{
 /// The authorized-operations value reported when the client did not request the field.
 const NOT_REQUESTED: i32 = i32::MIN;
 
+/// Where the name of a resource comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NameSource {
+    Request,
+    /// The request may have had only a topic id.
+    Unknown,
+}
+
 impl RequestContext {
     /// Requires an operation on a resource, and records a denial in the audit log.
     ///
@@ -31,11 +39,28 @@ impl RequestContext {
     /// Returns the resource type's authorization error, such as TOPIC_AUTHORIZATION_FAILED, if the
     /// operation is denied.
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
-        self.enforce(Permission {
+        self.enforce(
+            Permission {
+                operation,
+                resource,
+                basis: Basis::Any,
+            },
+            NameSource::Unknown,
+        )
+    }
+
+    /// Like [`RequestContext::authorize`], for a topic whose name is in the request. Only then may
+    /// the client's recent errors name a topic that it cannot describe.
+    ///
+    /// # Errors
+    /// Returns TOPIC_AUTHORIZATION_FAILED if the operation is denied.
+    pub fn authorize_named_topic(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
+        let permission = Permission {
             operation,
-            resource,
+            resource: Resource::topic(name),
             basis: Basis::Any,
-        })
+        };
+        self.enforce(permission, NameSource::Request)
     }
 
     /// Requires ALTER on the cluster, granted by an ACL or `super.users` and not merely by
@@ -46,14 +71,17 @@ impl RequestContext {
     /// Returns CLUSTER_AUTHORIZATION_FAILED if there is an authorizer and no ACL or `super.users`
     /// entry grants the operation.
     pub fn authorize_delegation(&self) -> Result<(), ErrorCode> {
-        self.enforce(Permission {
-            operation: Operation::Alter,
-            resource: Resource::CLUSTER,
-            basis: Basis::Explicit,
-        })
+        self.enforce(
+            Permission {
+                operation: Operation::Alter,
+                resource: Resource::CLUSTER,
+                basis: Basis::Explicit,
+            },
+            NameSource::Unknown,
+        )
     }
 
-    fn enforce(&self, permission: Permission<'_>) -> Result<(), ErrorCode> {
+    fn enforce(&self, permission: Permission<'_>, source: NameSource) -> Result<(), ErrorCode> {
         let Permission {
             operation,
             resource,
@@ -62,11 +90,16 @@ impl RequestContext {
         let is_allowed = self.check(permission, |decision| {
             self.shared.metrics.denials.fetch_add(1, Relaxed);
             audit::denied(&self.peer, &self.header, operation, resource, decision);
-            self.record_denial(operation, resource);
         });
-        is_allowed
-            .then_some(())
-            .ok_or(error_code::denied(resource.kind))
+        if is_allowed {
+            return Ok(());
+        }
+        let is_hidden = resource.kind == ResourceType::Topic
+            && source == NameSource::Unknown
+            && !self.allows(Operation::Describe, resource);
+        let code = error_code::denied(resource.kind);
+        self.record_denial(operation, code, (!is_hidden).then_some(resource));
+        Err(code)
     }
 
     /// Returns whether the client has a permission, on which the request then relies.

@@ -112,15 +112,20 @@ impl RequestContext {
         self.add_error(kind, code, topic, site.message);
     }
 
-    /// Records that the ACLs deny an operation. The response has only the code.
+    /// Records that the ACLs deny an operation. The response has only the code. `resource` is `None`
+    /// for a topic whose name the client must not learn.
     #[cold]
-    pub(super) fn record_denial(&self, operation: Operation, resource: Resource<'_>) {
-        if resource.kind == ResourceType::Group {
-            self.record_group(resource.name);
+    pub(super) fn record_denial(
+        &self,
+        operation: Operation,
+        code: ErrorCode,
+        resource: Option<Resource<'_>>,
+    ) {
+        if let Some(group) = resource.filter(|resource| resource.kind == ResourceType::Group) {
+            self.record_group(group.name);
         }
         let reason = format!("no ACL allows {operation}");
-        let code = error_code::denied(resource.kind);
-        self.add_error(ErrorKind::Denied(operation), code, Some(resource), &reason);
+        self.add_error(ErrorKind::Denied(operation), code, resource, &reason);
     }
 
     fn add_error(

@@ -245,7 +245,7 @@ fn find(
         return cx.topic(image, &TopicKey::Id(requested.topic_id)).cloned();
     }
     let name = requested.name.as_deref().ok_or(ErrorCode::InvalidRequest)?;
-    cx.authorize_item(Resource::topic(name))?;
+    cx.authorize_named_topic(Operation::Describe, name)?;
     if let Some(topic) = image.topic(name) {
         return Ok(Arc::clone(topic));
     }
