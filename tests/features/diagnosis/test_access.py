@@ -88,3 +88,31 @@ def test_the_client_list_says_why_a_batch_was_refused(node: AuthorizedNode) -> N
     assert error["Reason"] in node.admin_cli().run("cluster clients").out
     hidden = error_seen_by("bob")
     assert (hidden["Code"], hidden["Resource"], hidden["Reason"]) == ("INVALID_TIMESTAMP", "", "")
+
+
+def test_the_client_list_does_not_name_a_hidden_topic_that_was_requested_by_its_id(node: AuthorizedNode) -> None:
+    node.ensure_topic("payroll")
+    (topic,) = node.connect("admin").succeed("Metadata", 12, **requests.metadata("payroll"))["Topics"]
+    by_id = [{"Name": None, "TopicId": topic["TopicId"]}]
+    alice = node.connect("alice", "by-id")
+    alice.call("Metadata", 12, Topics=by_id)
+    alice.call("DeleteTopics", 6, Topics=by_id, TimeoutMs=1000)
+    alice.call("Fetch", 13, **requests.fetch("", topic["TopicId"]))
+    clients = alice.succeed("DescribeClients", 1)["Clients"]
+    (errors,) = [client["Errors"] for client in clients if client["ClientId"] == "by-id"]
+    assert {error["Api"] for error in errors} == {"Metadata", "DeleteTopics", "Fetch"}
+    assert "payroll" not in str(clients)
+
+
+def test_a_stranger_cannot_hide_why_a_group_does_not_exist(node: AuthorizedNode) -> None:
+    group = "alice-waits"
+    stranger = node.connect("no_acl", "stranger")
+    stranger.call("FindCoordinator", 1, Key=group, KeyType=0)
+    # More errors than a connection's record keeps.
+    for index in range(20):
+        stranger.call("Metadata", 12, **requests.metadata(f"other-{index}"))
+    assert _diagnosis(node, "admin", group)["Status"] == "warning"
+    alice = node.connect("alice", "waits")
+    alice.call("FindCoordinator", 1, Key=group, KeyType=0)
+    alice.call("Metadata", 12, **requests.metadata("open-absent"))
+    assert _diagnosis(node, "alice", group)["Cause"] == "missing-topic"

@@ -22,7 +22,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use ottla_budget::{Budget, Lease, Tenant, Usage};
+use ottla_budget::{Budget, Lease, Tenant, Usage, background};
 use ottla_types::{MonotonicMs, PartitionId};
 
 pub use self::{
@@ -150,6 +150,17 @@ impl ActivityLog {
             .collect()
     }
 
+    /// Like [`ActivityLog::select`], but not on a thread that serves requests, because clients choose
+    /// how much there is to copy. Returns `None` if the node is stopping.
+    pub(crate) async fn select_in_background<T: Send + 'static>(
+        self: &Arc<Self>,
+        copy: impl FnMut(&Connection) -> Option<T> + Send + 'static,
+    ) -> Option<Vec<T>> {
+        let log = Arc::clone(self);
+        let job = background().spawn_blocking(move || log.select(copy));
+        job.await.ok()
+    }
+
     /// Forgets what is older than [`RETENTION_MS`], and the readings of deleted partitions.
     pub(crate) fn expire(&self, exists: impl Fn(PartitionId) -> bool) {
         let now = self.now();
@@ -200,9 +211,19 @@ impl Activity {
         let now = self.log.time(arrived);
         let entry = &mut *self.entry.lock();
         entry.connection.fetched_at = Some(now);
+        // Most fetches have the same order as the one before, which saves the hashing.
+        let mut expected = 0;
         for fetched in partitions {
-            match entry.connection.readings.get_mut(&fetched.id) {
-                Some(reading) => reading.update(now, &fetched),
+            let readings = &mut entry.connection.readings;
+            let index = match readings.get_index(expected) {
+                Some((id, _)) if *id == fetched.id => Some(expected),
+                Some(_) | None => readings.get_index_of(&fetched.id),
+            };
+            match index {
+                Some(index) => {
+                    readings[index].update(now, &fetched);
+                    expected = index + 1;
+                }
                 None => self.add_reading(entry, now, &fetched),
             }
         }

@@ -191,12 +191,13 @@ impl Monitor {
                 report.groups = self.sampled_groups(true);
             }
             Query::Clients(filter) => {
-                report.connections = Some(Connections {
-                    connections: state.activity.select(|connection| {
-                        filter
-                            .matches(connection)
-                            .then(|| connections::encode(connection))
-                    }),
+                let selected = state.activity.select_in_background(move |connection| {
+                    filter
+                        .matches(connection)
+                        .then(|| connections::encode(connection))
+                });
+                report.connections = selected.await.map(|connections| Connections {
+                    connections,
                     now: state.activity.now().0,
                 });
             }

@@ -1,8 +1,9 @@
 //! The record of one connection.
 
-use std::{collections::HashMap, net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc};
 
 use foldhash::fast::RandomState;
+use indexmap::IndexMap;
 
 use ottla_budget::Tenant;
 use ottla_types::{MonotonicMs, PartitionId};
@@ -136,7 +137,8 @@ pub(crate) struct Connection {
     pub(crate) offset_lookup: Option<OffsetLookup>,
     /// Oldest first.
     pub(crate) sessions: Vec<MemberSession>,
-    pub(crate) readings: HashMap<PartitionId, Reading, RandomState>,
+    /// In the order of their first fetch.
+    pub(crate) readings: IndexMap<PartitionId, Reading, RandomState>,
     /// The time of the last fetch, which in a fetch session may have named no partition.
     pub(crate) fetched_at: Option<MonotonicMs>,
     /// The deadline of the last fetch that could wait unusually long.
@@ -160,7 +162,7 @@ impl Connection {
             group: GroupUse::None,
             offset_lookup: None,
             sessions: Vec::new(),
-            readings: HashMap::default(),
+            readings: IndexMap::default(),
             fetched_at: None,
             long_poll_until: None,
             throttled: None,
@@ -179,6 +181,11 @@ impl Connection {
             + self.offset_lookup.as_ref().map_or(0, OffsetLookup::bytes)
             + self.readings.len() * Connection::READING_BYTES
             + sessions.chain(errors).sum::<usize>()
+    }
+
+    /// Returns whether the ACLs have denied the client an operation on the group that it has named.
+    pub(crate) fn was_denied_its_group(&self) -> bool {
+        self.errors.iter().any(|recent| recent.error.denies_group())
     }
 
     /// Returns a member's last session.
@@ -204,7 +211,10 @@ impl Connection {
         let earlier = errors.position(|recent| recent.error.is_repeated_by(&error));
         let earlier = earlier.map(|index| self.errors.remove(index));
         if self.errors.len() == ERRORS_MAX {
-            self.errors.remove(0);
+            // A client must not be able to make its later errors count for a group that refused it.
+            let mut errors = self.errors.iter();
+            let oldest = errors.position(|recent| !recent.error.denies_group());
+            self.errors.remove(oldest.unwrap_or(0));
         }
         self.errors.push(RecentError {
             error,

@@ -79,6 +79,13 @@ impl ClientError {
         Some(topic?.name)
     }
 
+    pub(super) fn denies_group(&self) -> bool {
+        matches!(
+            (self.kind, &self.resource),
+            (ErrorKind::Denied(_), Some((ResourceType::Group, _)))
+        )
+    }
+
     /// Returns whether two errors differ at most in their reason.
     pub fn is_repeated_by(&self, other: &ClientError) -> bool {
         (&self.api, &self.code, &self.resource) == (&other.api, &other.code, &other.resource)

@@ -1,6 +1,10 @@
 //! The causes that a broker has already told the client, in an error that the application may hide.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashSet},
+    ptr,
+    sync::Arc,
+};
 
 use ottla_access::{Operation, ResourceType};
 use ottla_stats::Diagnosis;
@@ -11,7 +15,6 @@ use crate::activity::{Connection, ErrorKind, GroupUse, RecentError};
 use super::{
     evidence::Evidence,
     history::STALL_MS,
-    measured::Group,
     text::{self, finding, stuck, warning},
 };
 
@@ -60,9 +63,10 @@ pub(super) fn access_denied(evidence: &Evidence<'_>) -> Option<Diagnosis> {
 }
 
 /// A client that has never been in the group lacks an ACL. Anybody can name a group, so this is
-/// only a warning, and only for a group without members.
+/// only a warning, and only while none of the group's own consumers is connected.
 pub(super) fn stranger_denied(evidence: &Evidence<'_>) -> Option<Diagnosis> {
-    if evidence.live().next().is_some() {
+    let mut sessions = evidence.sessions.iter();
+    if sessions.any(|session| session.connection.closed_at.is_none()) {
         return None;
     }
     let naming = evidence.clients.naming(evidence.group_id).iter();
@@ -88,8 +92,8 @@ fn denial(evidence: &Evidence<'_>, refusal: Refusal<'_>, status: GroupStatus) ->
         text::duration(evidence.age_ms(refusal.recent.last_at)),
     );
     let advice = format!(
-        "Allow its principal to READ {subject} with `ottla acl add`, and restart it if it has given \
-         up. `ottla cluster clients` shows the principal."
+        "`ottla cluster clients` shows its principal. If that should be allowed to READ {subject}, \
+         grant it with `ottla acl add`, and restart the client if it has given up."
     );
     Some(Diagnosis {
         other_topics: Vec::from_iter(error.topic().map(Arc::from)),
@@ -214,9 +218,14 @@ fn refusals<'a>(evidence: &Evidence<'a>) -> Vec<Refusal<'a>> {
     let principals = BTreeSet::from_iter(sessions.map(|session| &session.client().principal));
     let naming = evidence.clients.naming(evidence.group_id).iter().rev();
     let naming = naming.filter(|connection| {
-        let is_owner = |group: &Group| group.owner == connection.client.tenant();
-        evidence.group.is_none_or(is_owner) || principals.contains(&connection.client.principal)
+        let is_owner = match evidence.group {
+            Some(group) => group.owner == connection.client.tenant(),
+            None => !connection.was_denied_its_group(),
+        };
+        is_owner || principals.contains(&connection.client.principal)
     });
+    // The connections of one client mostly have the same companions.
+    let mut seen = HashSet::new();
     for connection in naming.take(NAMING_MAX) {
         let mut own = Vec::from_iter(of_connection(connection));
         if !has_members
@@ -225,7 +234,9 @@ fn refusals<'a>(evidence: &Evidence<'a>) -> Vec<Refusal<'a>> {
                 .iter()
                 .any(|session| session.commits.is_some())
         {
-            own.extend(companions(evidence, connection).flat_map(of_connection));
+            let companions = companions(evidence, connection);
+            let new = companions.filter(|companion| seen.insert(ptr::from_ref(*companion)));
+            own.extend(new.flat_map(of_connection));
         }
         refusals.extend(
             own.into_iter()

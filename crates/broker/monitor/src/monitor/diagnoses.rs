@@ -8,7 +8,7 @@ use std::{
 
 use futures::future::join_all;
 
-use ottla_budget::Ledger;
+use ottla_budget::{Ledger, background};
 use ottla_metadata::Image;
 use ottla_stats::Diagnosis;
 use ottla_types::MonotonicMs;
@@ -54,20 +54,26 @@ impl Monitor {
             clients: BTreeSet::new(),
         };
         let now = self.state.activity.now();
-        let (connections, is_complete) = self.gather_connections(filter, |_| false).await;
+        let (connections, is_complete) = self.gather_connections(filter, Arc::default()).await;
         let image = self.broker.image();
-        let surroundings = Surroundings {
-            clients: &Clients::new(&connections),
-            is_complete,
-            topic_exists: &|name| image.topic(name).is_some(),
-        };
-        let mut history = History::default();
-        history.update(now, &[], &[]);
-        let diagnosed = group_ids.into_iter().filter_map(|id| {
-            let diagnosis = diagnose(&Evidence::new(&id, None, &[], &history, surroundings))?;
-            Some((id, diagnosis))
+        // As in a measurement, the lock allows one job at a time.
+        let lock = Arc::clone(&self.state.histories).lock_owned().await;
+        let job = background().spawn_blocking(move || {
+            let _lock = lock;
+            let surroundings = Surroundings {
+                clients: &Clients::new(&connections),
+                is_complete,
+                topic_exists: &|name| image.topic(name).is_some(),
+            };
+            let mut history = History::default();
+            history.update(now, &[], &[]);
+            let diagnosed = group_ids.into_iter().filter_map(|id| {
+                let diagnosis = diagnose(&Evidence::new(&id, None, &[], &history, surroundings))?;
+                Some((id, diagnosis))
+            });
+            diagnosed.collect()
         });
-        diagnosed.collect()
+        job.await.unwrap_or_default()
     }
 
     /// Returns, by group, the topics whose offsets its most recent member has looked up.
@@ -135,15 +141,8 @@ impl Monitor {
                 filter.add(client);
             }
         }
-        let is_local = |connection: &Connection| {
-            let sessions = connection
-                .sessions
-                .iter()
-                .map(|session| session.group_id.as_str());
-            let mut ids = sessions.chain(connection.group.only());
-            ids.any(|id| groups.contains_key(id))
-        };
-        let (connections, is_complete) = self.gather_connections(filter, is_local).await;
+        let local_groups = Arc::new(groups.keys().cloned().collect());
+        let (connections, is_complete) = self.gather_connections(filter, local_groups).await;
         complete.retain(|_| is_complete);
         Observed {
             now,
@@ -153,13 +152,16 @@ impl Monitor {
     }
 
     /// Returns the matching connections of all live brokers, and whether all of them have responded.
-    /// A client that has named one of the groups is included with all its connections.
+    /// A client that has named one of the groups is included with all its connections. So are this
+    /// broker's connections that have named one of `local_groups`.
     async fn gather_connections(
         &self,
         mut filter: ClientFilter,
-        is_local: impl Fn(&Connection) -> bool,
+        local_groups: Arc<BTreeSet<String>>,
     ) -> (Vec<Connection>, bool) {
-        let first = self.query_connections(&filter, &is_local).await;
+        let first = self
+            .query_connections(&filter, Arc::clone(&local_groups))
+            .await;
         let mut has_grown = false;
         for connection in &first.0 {
             if connection
@@ -171,7 +173,9 @@ impl Monitor {
             }
         }
         if has_grown {
-            return self.query_connections(&filter, &is_local).await;
+            return self
+                .query_connections(&filter, Arc::clone(&local_groups))
+                .await;
         }
         first
     }
@@ -179,11 +183,17 @@ impl Monitor {
     async fn query_connections(
         &self,
         filter: &ClientFilter,
-        is_local: impl Fn(&Connection) -> bool,
+        local_groups: Arc<BTreeSet<String>>,
     ) -> (Vec<Connection>, bool) {
         let activity = &self.state.activity;
-        let mut all = activity.select(|connection| {
-            (filter.matches(connection) || is_local(connection)).then(|| connection.clone())
+        let local_filter = filter.clone();
+        let local = activity.select_in_background(move |connection| {
+            let sessions = connection.sessions.iter();
+            let ids = sessions.map(|session| session.group_id.as_str());
+            let is_local = ids
+                .chain(connection.group.only())
+                .any(|id| local_groups.contains(id));
+            (is_local || local_filter.matches(connection)).then(|| connection.clone())
         });
         let image = self.broker.image();
         let others = image.live_brokers().map(|broker| broker.broker_id);
@@ -195,10 +205,13 @@ impl Monitor {
                 .await?;
             connections::decode(report.connections?, activity.now()).ok()
         });
-        let reports = join_all(Vec::from_iter(queries)).await;
+        let (local, mut reports) = tokio::join!(local, join_all(Vec::from_iter(queries)));
+        reports.insert(0, local);
         let is_complete = reports.iter().all(Option::is_some);
-        all.extend(reports.into_iter().flatten().flatten());
-        (all, is_complete)
+        (
+            reports.into_iter().flatten().flatten().collect(),
+            is_complete,
+        )
     }
 }
 
