@@ -6,7 +6,7 @@
 use clap::ArgMatches;
 use ottla_client::ErrorCode;
 
-use crate::failure::Failure;
+use crate::{failure::Failure, pattern::is_pattern};
 
 /// How to derive the missing ACL from one authorization error code.
 struct Needs {
@@ -97,6 +97,7 @@ pub(crate) fn explain(failure: Failure, mut matches: &ArgMatches) -> Failure {
             .split(|c| c == ':' && *kind == "topic")
             .next()
             .unwrap_or(name);
+        let name = if is_pattern(name) { "NAME" } else { name };
         options += &format!(" --{kind} {name}");
     }
     if options.is_empty() {

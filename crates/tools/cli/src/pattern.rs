@@ -129,7 +129,7 @@ impl Selection {
     }
 }
 
-fn is_pattern(text: &str) -> bool {
+pub(crate) fn is_pattern(text: &str) -> bool {
     text.contains(['*', '?']) || between_slashes(text).is_some()
 }
 

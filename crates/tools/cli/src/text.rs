@@ -3,14 +3,18 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 pub(crate) use ottla_chaos::counted;
 
-/// Escapes newlines and other control characters.
+/// Escapes newlines and other control characters, including those that reverse the rest of a line.
 pub(crate) fn one_line(text: &str) -> String {
-    if !text.contains(char::is_control) {
+    let is_control = |character: char| {
+        character.is_control()
+            || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    if !text.contains(is_control) {
         return text.to_owned();
     }
     let mut safe = String::with_capacity(text.len());
     for character in text.chars() {
-        if character.is_control() {
+        if is_control(character) {
             safe.extend(character.escape_default());
         } else {
             safe.push(character);

@@ -307,10 +307,10 @@ fn text(report: &Report) -> String {
         ));
     }
     text.push_str(&format!(
-        "{}, {}, {} batches: {}\n",
+        "{}, {}, {}: {}\n",
         counted(report.partitions, "partition"),
         counted(report.replicas, "replica"),
-        report.batches,
+        counted(report.batches, "batch"),
         counted(report.violations.len(), "violation")
     ));
     text

@@ -233,9 +233,9 @@ fn text(report: &Report) -> String {
     let segments = counted(report.segments, "segment");
     let damaged = report.damaged.len();
     text.push_str(&format!(
-        "{segments}, {}, {} batches: {damaged} damaged\n",
+        "{segments}, {}, {}: {damaged} damaged\n",
         show_bytes(report.bytes),
-        report.batches
+        counted(report.batches, "batch")
     ));
     text
 }
