@@ -3,7 +3,7 @@
 export CARGO_TARGET_DIR := env("CARGO_TARGET_DIR", env("XDG_CACHE_HOME", env("HOME") / ".cache") / "ottla-target")
 
 # The cargo profile of tests. Benchmarks and long searches use `release`.
-profile := env("OTTLA_PROFILE", "quick")
+profile := env("OTTLA_CARGO_PROFILE", "quick")
 cargo := "deploy/cargo.sh"
 compose := `docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose` + " -f deploy/docker-compose.yml"
 

@@ -5,7 +5,7 @@
 # `lint` and `sim-fresh`.
 # It reuses the demo's build. --full runs everything, with the release profile for all but the lints and unit tests.
 # Its steps that only compute run beside the end-to-end tests, in the CPU time that those leave.
-# OTTLA_PROFILE names one profile for all steps.
+# OTTLA_CARGO_PROFILE names one profile for all steps.
 # STEP selects the steps whose name begins with it. A failed step does not stop the others.
 # --resume skips the steps, and the modules of end-to-end tests, that passed in the last run of that tier.
 # Tests that need root, Docker or KAFKA_HOME are skipped without them and say so. Nothing is written into the clone.
@@ -17,7 +17,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 export CARGO_TERM_COLOR=never
 
 # in_profile COMMAND ARGUMENT...: steps share a profile, so that they reuse each other's build.
-in_profile() { cargo "$1" --locked --profile "$OTTLA_PROFILE" "${@:2}"; }
+in_profile() { cargo "$1" --locked --profile "$OTTLA_CARGO_PROFILE" "${@:2}"; }
 
 # Cargo does not rebuild for another wrapper, so every step that compiles the unit tests must use this one.
 use_test_compiler() { export OUTER_RUSTC_WRAPPER=${RUSTC_WRAPPER:-} RUSTC_WRAPPER=$PWD/tests/rustc.sh; }
@@ -43,16 +43,16 @@ step_unit() {
     # More than the cores, because the cluster tests mostly wait.
     export RUST_TEST_THREADS=$((2 * $(nproc)))
     if cargo nextest --version >/dev/null 2>&1; then
-        cargo nextest run --locked --cargo-profile "$OTTLA_PROFILE" --workspace --no-fail-fast --status-level slow \
+        cargo nextest run --locked --cargo-profile "$OTTLA_CARGO_PROFILE" --workspace --no-fail-fast --status-level slow \
             --test-threads "$RUST_TEST_THREADS" && in_profile test --workspace --doc
     else
         in_profile test --workspace --no-fail-fast
     fi || return
     if [ -n "$full" ]; then
-        in_profile test --config "profile.$OTTLA_PROFILE.package.ottla-placement.opt-level=3" \
+        in_profile test --config "profile.$OTTLA_CARGO_PROFILE.package.ottla-placement.opt-level=3" \
             --package ottla-placement --lib -- --ignored --nocapture || return
         in_profile test --package ottla-sim --lib -- --ignored || return
-        in_profile test --config "profile.$OTTLA_PROFILE.package.ottla-chaos.opt-level=1" \
+        in_profile test --config "profile.$OTTLA_CARGO_PROFILE.package.ottla-chaos.opt-level=1" \
             --package ottla-chaos --lib -- --ignored || return
     fi
     if [ -n "$full" ] && [ -z "${KAFKA44_HOME:-}" ]; then
@@ -89,7 +89,7 @@ step_build() {
 step_costs() {
     local options=()
     # That profile does not optimize the coordinators.
-    [ "$OTTLA_PROFILE" != quick ] || options=(--skip heartbeat)
+    [ "$OTTLA_CARGO_PROFILE" != quick ] || options=(--skip heartbeat)
     "$built/ottla-costs" count "${options[@]}" && return
     echo "error: instruction counts differ from docs/internals/costs.tsv. Commits since it was written:"
     git log --oneline "$(git log -1 --format=%H -- docs/internals/costs.tsv)..HEAD" -- crates
@@ -141,7 +141,7 @@ step() {
         return
     fi
     case $name in
-        build | costs | sim-* | e2e) local -x OTTLA_PROFILE=${built##*/} ;;
+        build | costs | sim-* | e2e) local -x OTTLA_CARGO_PROFILE=${built##*/} ;;
     esac
     rm -f "$progress/$name.passed"
     printf '\n======== %s\n' "$name"
@@ -186,8 +186,8 @@ packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromiu
 prepare_build "${packages[@]}" && tests/python.sh --version || exit
 logs=$(mktemp -d)
 trap '[ -z "$background_group" ] || kill -- "-$background_group"; rm -rf "$logs"' EXIT
-programs_profile=${OTTLA_PROFILE:-${full:+release}}
-export full logs OTTLA_PROFILE=${OTTLA_PROFILE:-quick} progress=$CARGO_TARGET_DIR/progress${full:+-full}
+programs_profile=${OTTLA_CARGO_PROFILE:-${full:+release}}
+export full logs OTTLA_CARGO_PROFILE=${OTTLA_CARGO_PROFILE:-quick} progress=$CARGO_TARGET_DIR/progress${full:+-full}
 export built=$CARGO_TARGET_DIR/${programs_profile:-quick}
 mkdir -p "$progress"
 for file in "$progress"/*; do

@@ -32,8 +32,8 @@ def add_binary_argument(parser: argparse.ArgumentParser, profile: str = TESTS) -
 
 
 def cargo_profile(default: str = TESTS) -> str:
-    """Returns OTTLA_PROFILE, or else `default`."""
-    return os.environ.get("OTTLA_PROFILE", default)
+    """Returns OTTLA_CARGO_PROFILE, or else `default`."""
+    return os.environ.get("OTTLA_CARGO_PROFILE", default)
 
 
 def build_directory(profile: str = TESTS) -> Path:
