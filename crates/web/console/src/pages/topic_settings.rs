@@ -89,6 +89,13 @@ struct Settings<'a> {
 }
 
 impl Settings<'_> {
+    fn is_only_compacted(&self) -> bool {
+        let mut configs = self.configs.iter();
+        configs.any(|(key, entry)| {
+            key == "cleanup.policy" && entry.value.as_deref() == Some("compact")
+        })
+    }
+
     fn may(&self, operation: Operation) -> bool {
         sources::may(self.cx, operation, Resource::topic(self.topic))
     }
