@@ -96,6 +96,8 @@ def test_consume_prints_records_in_the_chosen_format(cli: Cli) -> None:
     topic = cli.topic("print", 1)
     cli.run("produce", topic, "-K", ":", "-H", "a=1", "--null", "-", stdin="k:v\n-:-\n")
     equal(cli.lines(topic, "-o", "key-value", "-k", "=", "--null", "nothing"), ["k=v", "nothing=nothing"], "pairs")
+    # In `produce`, -k is the key.
+    assert "--key selects" in cli.run("consume", topic, "-k", "k", "--until-end", code=2).err
     out = cli.run("consume", topic, "--from-beginning", "-n", 2, "--record-separator", "\\0").out
     equal(out, "v\0\0", "separator")
     first, second = map(json.loads, cli.lines(topic, "-o", "json"))

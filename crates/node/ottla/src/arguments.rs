@@ -165,7 +165,11 @@ pub(crate) struct DevArguments {
     pub(crate) http_port: u16,
     /// Create this topic if it is missing, such as orders:3 or prices:1:3:compact (repeatable).
     /// Omitted parts have the brokers' defaults
-    #[arg(long = "topic", value_name = "NAME[:PARTITIONS[:REPLICAS[:POLICY]]]")]
+    #[arg(
+        long = "topic",
+        value_name = "NAME[:PARTITIONS[:REPLICAS[:POLICY]]]",
+        value_delimiter = ','
+    )]
     pub(crate) topics: Vec<DeclaredTopic>,
     /// Require TLS, SCRAM and ACLs, with generated certificates and passwords
     #[arg(long)]

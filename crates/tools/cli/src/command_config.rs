@@ -143,7 +143,7 @@ fn parse_property(text: &str) -> Result<String, String> {
     let (key, value) = parse_pair(text)?;
     if !PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
         return Err(format!(
-            "{key} is not a connection setting; other settings are options"
+            "{key} is not a connection setting; other settings are options, such as -b for the brokers"
         ));
     }
     Ok(property_line(&key, &value))

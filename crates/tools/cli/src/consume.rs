@@ -119,9 +119,9 @@ pub struct ConsumeArguments {
     /// %T timestamp, %D date and time, %h headers, %S and %K sizes, `\n` newline
     #[arg(long, short = 'f', value_name = "TEMPLATE", conflicts_with_all = ["output", "key_separator", "record_separator"])]
     format: Option<Template>,
-    /// Separator between key and value; `\t` is a tab
-    #[arg(long, short = 'k', value_name = "TEXT", default_value = "\\t", value_parser = parse_separator)]
-    key_separator: String,
+    /// Separator between key and value for `-o key-value` (default: `\t`, a tab)
+    #[arg(long, short = 'k', value_name = "TEXT", value_parser = parse_separator)]
+    key_separator: Option<String>,
     /// Separator after each record; `\n` is a newline, `\0` a zero byte
     #[arg(long, value_name = "TEXT", default_value = "\\n", value_parser = parse_separator)]
     record_separator: String,
@@ -149,7 +149,7 @@ enum Output {
     /// One JSON object per record, with all fields; readable by `produce --input json`
     Json,
     /// Like json, but a key or value that is a JSON object or array is not quoted; its line breaks
-    /// become spaces
+    /// become spaces, and the whitespace around it is dropped
     EmbeddedJson,
 }
 
@@ -176,6 +176,10 @@ impl ConsumeArguments {
 }
 
 pub(crate) async fn run(mut arguments: ConsumeArguments) -> Outcome {
+    if arguments.key_separator.is_some() && arguments.output != Output::KeyValue {
+        let failure = Failure::usage("-k is --key-separator, which needs `-o key-value`");
+        return Err(failure.hint("--key selects the records with one key"));
+    }
     arguments.apply_until();
     let mut signals = Signals::new()?;
     let registry = arguments

@@ -251,7 +251,7 @@ impl Feed<'_> {
         let record = self.parser.record(&line.bytes).map_err(|reason| {
             let failure = Failure::failed(format!("{location}: {reason}"));
             match self.sink {
-                Sink::Plain(_) => failure.hint("the records before it were delivered"),
+                Sink::Plain(_) => failure.hint("any records before it were delivered"),
                 Sink::Transaction(_) => failure,
             }
         })?;
@@ -297,7 +297,7 @@ pub(crate) fn send_failure(error: &SendError) -> Failure {
             ..
         } => Failure::not_found(error.to_string()),
         SendError::NoSuchPartition(_) => Failure::not_found(error.to_string())
-            .hint("`ottla topic describe` shows the partitions"),
+            .hint("`ottla topic describe` shows the partitions; with `--input json`, --repartition ignores those of the input"),
         SendError::BufferFull => {
             failure.hint("the send buffer is not draining: check `ottla cluster health`")
         }

@@ -240,7 +240,8 @@ pub(super) fn crash_loop(evidence: &Evidence<'_>) -> Option<Diagnosis> {
         duration(evidence.age_ms(restarts.first()?.record.began_at)),
     );
     let advice = "Look at that record and those that follow it in the same poll, and at the \
-        application's log. Handle or dead-letter it, or skip it with `ottla group reset-offsets`.";
+        application's log. Handle or dead-letter it, or stop the consumer and skip it with \
+        `ottla group reset-offsets GROUP --topic TOPIC:PARTITION --shift-by 1 --execute`.";
     Some(with_records(
         stuck(Cause::CrashLoop, summary, advice),
         suspects,

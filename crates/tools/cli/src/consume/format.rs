@@ -66,7 +66,11 @@ impl RecordFormat {
         RecordFormat {
             output: arguments.output,
             template: arguments.format.clone(),
-            key_separator: arguments.key_separator.clone(),
+            key_separator: arguments
+                .key_separator
+                .as_deref()
+                .unwrap_or("\t")
+                .to_owned(),
             record_separator: arguments.record_separator.clone(),
             null: arguments.null.clone(),
             is_base64: arguments.base64,

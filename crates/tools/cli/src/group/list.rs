@@ -100,7 +100,7 @@ pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome
                 row.protocol_type,
                 or_dash(row.members),
                 or_dash(row.lag),
-                or_dash(row.status) + &cause.unwrap_or_default(),
+                row.status.unwrap_or_else(|| "unknown".to_owned()) + &cause.unwrap_or_default(),
             ]);
         }
         columns.print()?;

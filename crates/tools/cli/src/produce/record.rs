@@ -107,7 +107,12 @@ impl LineParser {
     }
 
     fn read_json(&self, line: &Bytes, record: &mut ProducerRecord) -> Result<(), String> {
-        let object: Object = serde_json::from_slice(line).map_err(|error| error.to_string())?;
+        let object: Object = serde_json::from_slice(line).map_err(|error| {
+            format!(
+                "{error}. `--input json` takes one object with \"key\" and \"value\" per line. To send \
+                 JSON as the value, omit it, or use `--input file` for a whole file"
+            )
+        })?;
         let key = decode_field(
             object.key.as_deref(),
             object.key_base64.as_deref(),

@@ -132,7 +132,9 @@ pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Ou
     })
     .await?;
     if !arguments.if_exists {
-        selection.require_matches("topic")?;
+        selection.require_matches("topic").map_err(|failure| {
+            failure.hint("nothing was changed. A pattern is a glob or a '/regex/', and never matches a name that begins with _")
+        })?;
     }
     let names: Vec<&str> = selection.names.iter().map(String::as_str).collect();
     if names.is_empty() {

@@ -89,6 +89,11 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
                     "to override, set the topic's configs ottla.internal.topic.protection=false and cleanup.policy=compact,delete",
                 )
             }
+            AdminError::Rejected(error) if error.code == ErrorCode::PolicyViolation => {
+                Failure::failed("the topic is compacted or read-only").hint(
+                    "for a compacted topic, first set cleanup.policy=compact,delete, which also turns on retention",
+                )
+            }
             error => error.into(),
         });
         report.add(partition.to_string(), done, result);
