@@ -6,6 +6,7 @@ from contextlib import suppress
 
 import pytest
 from confluent_kafka import Producer
+from kafka.record import MemoryRecords
 
 from harness import requests, topics
 from harness.codec import Client
@@ -43,6 +44,27 @@ def test_a_lone_replica_has_a_record_as_soon_as_acks_1_is_answered(cluster: Ottl
     for count in range(1, 200):
         client.succeed("Produce", 9, **requests.produce("lone") | {"Acks": 1})
         assert requests.only_partition(_end(client, "lone"))["Offset"] == count
+
+
+def test_a_fetch_does_not_end_at_the_emptied_last_batch_of_a_compacted_segment(cluster: OttlaProcesses) -> None:
+    """kafkajs advances only by records, so it would repeat such a fetch for ever: tulios/kafkajs#1072."""
+    client = _leader_of(cluster, "sparse", 1)
+    config = {"cleanup.policy": "compact", "segment.bytes": "1048576", "min.cleanable.dirty.ratio": "0"}
+    topics.configure(cluster.bootstrap, "sparse", config)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    # Each segment has a large record that stays, and ends with one that the next segment replaces.
+    for index in range(4):
+        for key, value in (str(index), bytes(700_000)), ("replaced", b""):
+            producer.produce("sparse", value, key)
+            assert producer.flush(30) == 0
+
+    def first_offset_from(offset: int) -> int | None:
+        fetched = client.succeed("Fetch", 12, **requests.fetch("sparse", offset=offset))
+        batches = MemoryRecords(requests.only_partition(fetched)["Records"])
+        return next((record.offset for batch in iter(batches.next_batch, None) for record in batch), None)
+
+    until("compaction", 60, lambda: first_offset_from(1) != 1)
+    assert first_offset_from(1) == 2
 
 
 def test_aborted_transactions_are_sorted_by_their_first_offset(cluster: OttlaProcesses) -> None:

@@ -5,9 +5,11 @@
 
 use std::{io, ops::Range};
 
+use bytes::Bytes;
 use tracing::warn;
 
 use ottla_partition::View;
+use ottla_records::{BATCH_OVERHEAD, batches};
 use ottla_storage::{LogReader, ReadError, without_waiting};
 use ottla_types::{MonotonicMs, Offset};
 
@@ -229,9 +231,9 @@ impl Reading<'_> {
         }
         let offsets = offset..upper;
         let read = if disk.allows(index) {
-            self.read_records(reader, offsets, limit, Some(disk))
+            self.read_past_empty_batches(reader, offsets, limit, Some(disk))
         } else if self.read.cold.is_empty() || reader.is_newest(offset) {
-            without_waiting(|| self.read_records(reader, offsets, limit, None))
+            without_waiting(|| self.read_past_empty_batches(reader, offsets, limit, None))
         } else {
             // An earlier partition already missed the page cache. Do not try further old records,
             // because even a non-blocking miss starts some disk I/O.
@@ -255,6 +257,42 @@ impl Reading<'_> {
             Err(error) => return read_failed(response, view, &error),
         }
         Ok(response)
+    }
+
+    /// Like [`Reading::read_records`], but goes on into the next segment if it has found only batches
+    /// without records. Compaction leaves one at the end of a segment (ADR 13), and a client that
+    /// advances only by records, as kafkajs does, would fetch it for ever.
+    fn read_past_empty_batches(
+        &mut self,
+        reader: &LogReader,
+        offsets: Range<Offset>,
+        limit: usize,
+        mut disk: Option<&mut DiskAccess>,
+    ) -> Result<(FetchedRecords, Offset), ReadError> {
+        let end = offsets.end;
+        let (records, mut next_offset) =
+            self.read_records(reader, offsets, limit, disk.as_deref_mut())?;
+        let is_candidate = next_offset < end && self.limits.delivery == Delivery::Sent;
+        let Some(empty) = is_candidate.then(|| only_empty_batches(&records)).flatten() else {
+            return Ok((records, next_offset));
+        };
+        let mut bytes = Vec::from(empty);
+        while next_offset < end && bytes.len() < COPIED_BYTES_MAX {
+            let size = reader.locate(next_offset, end, 0, true)?.len;
+            if size == 0 || (self.served > 0 && bytes.len() + size > limit) {
+                break;
+            }
+            let batch;
+            (batch, next_offset) = reader.read(next_offset, end, 0, true)?;
+            if let Some(disk) = &mut disk {
+                disk.charge(batch.len());
+            }
+            bytes.extend_from_slice(&batch);
+            if batch.len() != BATCH_OVERHEAD {
+                break;
+            }
+        }
+        Ok((FetchedRecords::Memory(bytes.into()), next_offset))
     }
 
     /// Reads whole batches. Returns them with the next offset to read.
@@ -317,6 +355,21 @@ impl ReadPlan {
             ReadPlan::Done(_) | ReadPlan::Empty(_) | ReadPlan::Remote { .. } => None,
         }
     }
+}
+
+/// Returns the bytes of `records` if they are a few batches that compaction has emptied.
+fn only_empty_batches(records: &FetchedRecords) -> Option<Bytes> {
+    if records.len() > COPIED_BYTES_MAX || !records.len().is_multiple_of(BATCH_OVERHEAD) {
+        return None;
+    }
+    let bytes = match records {
+        FetchedRecords::Empty => return None,
+        FetchedRecords::Memory(bytes) => bytes.clone(),
+        FetchedRecords::File(slice) => slice.read().ok()?,
+    };
+    let is_empty =
+        batches(&bytes).all(|batch| batch.is_ok_and(|(header, _)| header.record_count == 0));
+    is_empty.then_some(bytes)
 }
 
 fn needs_disk() -> ReadError {
