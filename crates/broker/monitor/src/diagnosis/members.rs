@@ -199,6 +199,9 @@ pub(super) fn crash_loop(evidence: &Evidence<'_>) -> Option<Diagnosis> {
         if deliveries < 2 || deliveries < most {
             continue;
         }
+        // A track begins anew after the group has caught up.
+        let has_caught_up = track.was_caught_up && partition.committed.is_some();
+        let progressed_at = track.moved_at.or(has_caught_up.then_some(track.since));
         // Without commits, a job that is meant to read everything on each run looks the same, and so
         // does a member that comes and goes beside one that keeps its offsets elsewhere.
         let ended = series(
@@ -207,7 +210,7 @@ pub(super) fn crash_loop(evidence: &Evidence<'_>) -> Option<Diagnosis> {
                 .iter()
                 .filter(|session| match session.end {
                     Some((End::Closed | End::Disconnected, at)) => {
-                        Some(at.plus_ms(STALL_MS / 2)) >= track.moved_at
+                        Some(at.plus_ms(STALL_MS / 2)) >= progressed_at
                             && (partition.committed.is_some() || evidence.age_ms(at) < WINDOW_MS)
                     }
                     Some((End::Left | End::Removed, _)) | None => false,

@@ -32,6 +32,8 @@ struct World {
     partition: Partition,
     history: History,
     is_complete: bool,
+    /// The id that the next member gets.
+    member_id: String,
     /// The connections to a broker that has died, by the order of their opening.
     lost_connections: Range<usize>,
 }
@@ -79,6 +81,7 @@ impl World {
             },
             history: History::default(),
             is_complete: true,
+            member_id: "m".to_owned(),
             lost_connections: 0..0,
         }
     }
@@ -93,7 +96,7 @@ impl World {
         ))
     }
 
-    /// Makes a new connection the group's only member, `m`.
+    /// Makes a new connection the group's only member.
     fn join(&mut self, software: &str) -> Activity {
         let connection = self.connect("User:app", HOST, software);
         let event = MemberEvent::Joined {
@@ -101,10 +104,10 @@ impl World {
             rebalance_timeout_ms: 300_000,
             is_classic: true,
         };
-        connection.on_member("g", "m", event);
+        connection.on_member("g", &self.member_id, event);
         self.group.state = GroupState::Stable;
         self.group.members = Some(vec![MemberState {
-            member_id: "m".to_owned(),
+            member_id: self.member_id.clone(),
             rebalance_timeout_ms: 300_000,
             partitions: Some(vec![id()]),
             awaited_in: None,
@@ -114,7 +117,7 @@ impl World {
 
     fn commit(&mut self, member: &Activity, offset: i64) {
         self.partition.committed = Some(offset);
-        member.on_member("g", "m", MemberEvent::Committed(offset));
+        member.on_member("g", &self.member_id, MemberEvent::Committed(offset));
     }
 
     fn verdict(&mut self) -> Verdict {
@@ -253,6 +256,39 @@ async fn a_stranger_cannot_make_a_group_stuck_or_hide_its_cause() {
     let member = world.join(JAVA);
     fetch(&member, 0);
     assert_eq!(world.watch(&member, 60, fail).await, [UNKNOWN, HANGS]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_runs_of_a_job_before_it_caught_up_are_no_crash_loop() {
+    let mut world = World::new();
+    world.verdict();
+    for (start, end) in [(0, 300), (300, 600), (600, 1_000)] {
+        let run = world.join(JAVA);
+        fetch(&run, start);
+        advance(STEP).await;
+        world.commit(&run, end);
+        run.close();
+        world.group.members = Some(Vec::new());
+        world.member_id = format!("after {end}");
+        world.partition.backlog.as_mut().unwrap().timestamp = (end < 1_000).then_some(0);
+        for _ in 0..4 {
+            assert_ne!(world.verdict().0, GroupStatus::Stuck);
+            advance(STEP).await;
+        }
+    }
+    let backlog = world.partition.backlog.as_mut().unwrap();
+    let end = Offset::saturating(1_010);
+    backlog.high_watermark = end;
+    backlog.last_stable_offset = end;
+    backlog.timestamp = Some(0);
+    let run = world.join(JAVA);
+    let fetched = Fetched {
+        offset: Offset::new(1_000),
+        has_records: true,
+        ..Fetched::without_offset(id())
+    };
+    run.on_fetch(Instant::now(), [fetched].into_iter());
+    assert_ne!(world.verdict().0, GroupStatus::Stuck);
 }
 
 #[tokio::test(start_paused = true)]
