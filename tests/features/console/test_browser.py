@@ -22,7 +22,7 @@ def test_a_topic_is_created_configured_and_deleted(browser: Browser, site: Site)
     browser.fill(value=90_000)
     browser.click("Save")
     browser.wait_text("1.5 min")
-    browser.fill(confirm="clicks")
+    browser.find('form[action="delete"] [name="confirm"]').send_keys("clicks")
     browser.click("Delete topic")
     browser.wait_text("Create topic")
     assert site.get("topics/clicks").status == 404

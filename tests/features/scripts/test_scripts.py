@@ -151,10 +151,10 @@ def test_reports_show_the_partitions_of_a_stopped_broker(cluster: Cluster, binar
     scripts = link(binary, tmp_path, cluster.bootstrap)
     scripts.run("topics --create --topic two --replica-assignment 1:2,2:3 --config min.insync.replicas=2")
     scripts.run("topics --create --topic one --replica-assignment 3 --config min.insync.replicas=1")
-    cluster.kill(3)  # The last replica of a partition stays in its ISR.
+    cluster.kill(3)  # As on Kafka 4.3, a partition without a leader has an empty ISR.
     for report, expected in (
-        ("under-replicated", ["two 1"]), ("unavailable", ["one 0"]), ("under-min-isr", ["one 0", "two 1"]),
-        ("at-min-isr", ["one 0", "two 0"]),
+        ("under-replicated", ["one 0", "two 1"]), ("unavailable", ["one 0"]), ("under-min-isr", ["one 0", "two 1"]),
+        ("at-min-isr", ["two 0"]),
     ):
         def shown(report: str = report) -> list[str]:
             lines = scripts.attempt(f"topics --describe --{report}-partitions").out.splitlines()

@@ -115,7 +115,7 @@ def test_unclean_elections_follow_the_value_that_describe_configs_returns(
     await_state(cluster, [1], [1])
     cluster.kill(1)
     cluster.restart(2)
-    await_state(cluster, *(([2], [2]) if enforced == "true" else ([-1], [1])))
+    await_state(cluster, *(([2], [2]) if enforced == "true" else ([-1], [])))
 
 
 @pytest.mark.parametrize("controllers", [0, 1])
