@@ -26,8 +26,9 @@ pub(super) struct LeaderEpochs {
     cache: EpochCache,
     /// The copy of `cache` for other threads.
     published: Arc<ArcSwap<EpochCache>>,
-    /// Below this offset, the checkpoint file that was loaded is known to be right. A batch that
-    /// differs there is corrupt, which a read then finds.
+    /// Below this offset, `cache` is known to be right: at first as far as the checkpoint file is,
+    /// and everywhere once the log is open. A batch that differs there is corrupt, which a read then
+    /// finds.
     confirmed_end: Offset,
     /// Incremented on every change to `cache`.
     version: u64,
@@ -124,6 +125,7 @@ impl LeaderEpochs {
         if !is_loaded || !self.matches(log, from)? {
             self.rebuild(log, from)?;
         }
+        self.confirmed_end = Offset::MAX;
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use super::support::{
     NOW, TOPIC, TestLog, batch_at, config, epoch, id, idempotent, offset, root, segment_path,
 };
 use crate::testing::{FailedReads, Faults, FileDamage, MemFiles};
-use crate::{Log, LogDir, ReadError};
+use crate::{Log, LogConfig, LogDir, ReadError, Recovery};
 
 const BATCHES: i32 = 40;
 
@@ -46,7 +46,7 @@ fn ended() -> [(&'static str, MemFiles); 3] {
 }
 
 /// Returns an independent copy of a disk on which everything is synced.
-fn copy_of(files: &MemFiles) -> MemFiles {
+pub(super) fn copy_of(files: &MemFiles) -> MemFiles {
     let copy = files.after_power_loss(0);
     for path in files.paths(&root()) {
         use crate::Files as _;
@@ -62,7 +62,7 @@ fn copy_of(files: &MemFiles) -> MemFiles {
 }
 
 /// Returns the batch at each offset, as a consumer that seeks there gets it through `sendfile`.
-fn serve(log: &Log, at: i64) -> Result<Bytes, ReadError> {
+pub(super) fn serve(log: &Log, at: i64) -> Result<Bytes, ReadError> {
     let reader = log.reader();
     let mut slice = reader.locate(offset(at), log.log_end_offset(), 300, true)?;
     if !slice.is_newest() {
@@ -71,12 +71,15 @@ fn serve(log: &Log, at: i64) -> Result<Bytes, ReadError> {
     Ok(slice.read().unwrap())
 }
 
+/// Opens the log on a damaged disk, unless the damage makes that fail.
+pub(super) fn open(files: &MemFiles, config: LogConfig) -> Option<(Log, Recovery)> {
+    let (dir, _) = LogDir::open(&root(), BrokerId(1), Arc::new(files.clone())).ok()?;
+    dir.open_log(TOPIC, id(), config, NOW).ok()
+}
+
 /// Checks one damaged disk against `intact`, and returns what is wrong with it.
 fn check(files: &MemFiles, intact: &TestLog) -> Result<(), String> {
-    let Ok((dir, _)) = LogDir::open(&root(), BrokerId(1), Arc::new(files.clone())) else {
-        return Ok(());
-    };
-    let Ok((log, recovery)) = dir.open_log(TOPIC, id(), config(), NOW) else {
+    let Some((log, recovery)) = open(files, config()) else {
         return Ok(());
     };
     let end = log.log_end_offset();
@@ -214,8 +217,23 @@ fn producer_state_is_not_rebuilt_from_a_corrupt_batch_in_silence() {
 }
 
 #[test]
+fn a_truncation_does_not_learn_a_leader_epoch_from_a_corrupt_batch() {
+    let mut rig = TestLog::new(config());
+    for _ in 0..5 {
+        rig.append("some value", 1);
+    }
+    let epochs = rig.log.epochs().clone();
+    let at = rig.contents()[..1].concat().len() + 15;
+    let segment = segment_path(&rig.partition_dir(), 0, "log");
+    rig.files.damage(&segment, FileDamage::Flip { at, mask: 4 });
+    rig.log.truncate_to(offset(4)).unwrap();
+    assert_eq!(rig.log.epochs(), &epochs);
+    assert!(serve(&rig.log, 1).is_err());
+}
+
+#[test]
 fn the_segment_list_is_not_written_for_each_of_many_tiny_segments() {
-    let mut rig = TestLog::new(crate::LogConfig {
+    let mut rig = TestLog::new(LogConfig {
         segment_bytes: 100,
         ..config()
     });
