@@ -19,23 +19,15 @@ use crate::config::{LogConfig, SEGMENT_BYTES_MAX};
 use crate::dir_state::DirState;
 use crate::error::DiskError;
 use crate::files::{Access, File, write_all_at};
-use crate::index::{
-    IndexFiles, Indexes, MemoryIndexes, OFFSET_ENTRY, OffsetEntry, StoredEntries, TIME_ENTRY,
-    TimeEntry,
-};
+use crate::index::{IndexFiles, Indexes, MemoryIndexes, OFFSET_ENTRY, StoredEntries, TIME_ENTRY};
+use crate::indexer::{Indexer, NewEntry};
+use crate::misplaced::IndexedFile;
 use crate::names;
-use crate::scan::{HeaderScan, LOOKUP_CHUNK, SCAN_CHUNK, ScanError};
+use crate::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
 use crate::segment::{Segment, SegmentEnd};
 
 /// Number of index entries buffered in memory before they are written to the index files.
 const BUFFERED_ENTRIES_MAX: usize = 64;
-
-/// The segment's largest timestamp and the last offset of the batch that contains it.
-#[derive(Clone, Copy, Debug)]
-struct MaxTimestamp {
-    timestamp: i64,
-    offset: Offset,
-}
 
 /// An existing segment file whose first `size` bytes are valid.
 #[derive(Clone, Copy, Debug)]
@@ -58,13 +50,10 @@ pub(crate) struct ActiveSegment {
     state: Arc<DirState>,
     dir: PathBuf,
     indexes: Arc<MemoryIndexes>,
-    end: SegmentEnd,
+    indexer: Indexer,
     created: WallClockMs,
     /// Max timestamp of the segment's first batch, used for time-based rolling.
     first_timestamp: Option<i64>,
-    latest: Option<MaxTimestamp>,
-    /// Bytes appended since the last index entry.
-    unindexed_bytes: u64,
     offsets_written: usize,
     times_written: usize,
     index_files: [Option<Arc<dyn File>>; 2],
@@ -86,34 +75,28 @@ impl ActiveSegment {
         }
         let path = dir.join(names::segment_file(base_offset, names::LOG));
         let file = state.check_read("create", &path, state.files.open(&path, Access::Replace))?;
-        let end = SegmentEnd {
-            position: 0,
-            offset: base_offset,
-        };
-        Ok(ActiveSegment::new(state, dir, base_offset, file, end, now))
+        Ok(ActiveSegment::new(state, dir, base_offset, file, now))
     }
 
     /// Wraps an open segment file. Register its batches with [`ActiveSegment::index_batch`].
-    pub(crate) fn new(
+    fn new(
         state: &Arc<DirState>,
         dir: &Path,
         base_offset: Offset,
         file: Arc<dyn File>,
-        end: SegmentEnd,
         created: WallClockMs,
     ) -> ActiveSegment {
         let indexes = Arc::new(MemoryIndexes::new());
         let in_memory = Indexes::in_memory(Arc::clone(&indexes));
+        let indexer = Indexer::new(base_offset);
         ActiveSegment {
-            segment: Arc::new(Segment::new(base_offset, file, in_memory, end)),
+            segment: Arc::new(Segment::new(base_offset, file, in_memory, indexer.end())),
             state: Arc::clone(state),
             dir: dir.to_owned(),
             indexes,
-            end,
+            indexer,
             created,
             first_timestamp: None,
-            latest: None,
-            unindexed_bytes: 0,
             offsets_written: 0,
             times_written: 0,
             index_files: [None, None],
@@ -140,7 +123,7 @@ impl ActiveSegment {
         // Call `size` first, because it reopens the file without harm if descriptors have run out,
         // whereas the same failure in the truncation could fail the directory.
         if holds_space && !self.state.failed() && self.segment.file.size().is_ok() {
-            let result = self.segment.file.set_size(self.end.position);
+            let result = self.segment.file.set_size(self.end().position);
             // Ignoring an I/O error is safe: it takes the log directory offline, so later calls
             // fail.
             let _ = self
@@ -154,7 +137,7 @@ impl ActiveSegment {
     }
 
     pub(crate) fn end(&self) -> SegmentEnd {
-        self.end
+        self.indexer.end()
     }
 
     /// Returns whether the log must roll before this batch is appended after the `pending` batches.
@@ -167,7 +150,7 @@ impl ActiveSegment {
         only_by_size: bool,
     ) -> bool {
         let size_bytes = header.size_bytes() as u64;
-        let filled = self.end.position + pending.bytes;
+        let filled = self.end().position + pending.bytes;
         if filled == 0 {
             return false;
         }
@@ -189,7 +172,7 @@ impl ActiveSegment {
         let bytes = config.segment_index_bytes as usize;
         // At most one index entry is added per `index_interval_bytes + 1` bytes.
         let entry_bytes = u64::from(config.index_interval_bytes) + 1;
-        let more = (self.unindexed_bytes + pending.bytes) / entry_bytes;
+        let more = (self.indexer.unindexed_bytes() + pending.bytes) / entry_bytes;
         let more = usize::try_from(more).map_or(pending.batches, |more| more.min(pending.batches));
         // Reserve one time index slot for the entry that is added when the segment is sealed.
         self.indexes.offset_count() + more >= (bytes / OFFSET_ENTRY).max(1)
@@ -204,7 +187,7 @@ impl ActiveSegment {
             _ => now.0.saturating_sub(self.created.0),
         };
         let limit = config.segment_ms.saturating_sub(self.jitter_ms(config));
-        self.end.position > 0 && age > i64::try_from(limit).unwrap_or(i64::MAX)
+        self.end().position > 0 && age > i64::try_from(limit).unwrap_or(i64::MAX)
     }
 
     /// Returns this segment's roll jitter, derived deterministically from its path and base offset.
@@ -225,86 +208,48 @@ impl ActiveSegment {
     /// advances when they are passed to [`ActiveSegment::index_batch`].
     pub(crate) fn write(&mut self, batches: &mut [IoSlice<'_>]) -> Result<(), DiskError> {
         let file = &*self.segment.file;
-        let written = write_all_at(file, batches, self.end.position);
+        let written = write_all_at(file, batches, self.end().position);
         let Err(error) = written else { return Ok(()) };
         let path = self.path(names::LOG);
         let result = self.state.check_write("append", &path, Err(error));
-        if matches!(result, Err(DiskError::NoSpace)) && file.size().ok() != Some(self.end.position)
+        if matches!(result, Err(DiskError::NoSpace))
+            && file.size().ok() != Some(self.end().position)
         {
             // Remove the partial write, so that the file ends with a complete batch (guarantee
             // `full-disk-tolerance`).
-            let removed = file.set_size(self.end.position);
+            let removed = file.set_size(self.end().position);
             let removed = self.state.check_write("truncate", &path, removed);
             self.state.check_removal(&path, removed)?;
         }
         result
     }
 
-    /// Advances the segment end past a written batch, adding index entries every `interval_bytes`
-    /// as Kafka does.
+    /// Advances the segment end past a written batch, and adds the index entries that are due.
     pub(crate) fn index_batch(&mut self, header: &BatchHeader, interval_bytes: u32) {
-        let last_offset = header.last_offset();
-        if self.first_timestamp.is_none() {
-            self.first_timestamp = Some(header.max_timestamp);
-        }
-        if self
-            .latest
-            .is_none_or(|latest| header.max_timestamp > latest.timestamp)
-        {
-            self.latest = Some(MaxTimestamp {
-                timestamp: header.max_timestamp,
-                offset: last_offset,
-            });
-        }
-        if self.unindexed_bytes > u64::from(interval_bytes) {
-            let relative = self.relative(last_offset);
-            let position = self.end.position;
-            if let (Some(relative), Ok(position)) = (relative, u32::try_from(position)) {
-                self.indexes.push_offset(OffsetEntry { relative, position });
-                self.push_latest_time();
-            }
-            self.unindexed_bytes = 0;
-        }
-        let size_bytes = header.size_bytes() as u64;
-        self.unindexed_bytes += size_bytes;
-        self.end.position += size_bytes;
-        self.end.offset = header.next_offset();
+        self.first_timestamp.get_or_insert(header.max_timestamp);
+        self.indexer.push(header, interval_bytes, |entry| {
+            match entry {
+                NewEntry::Offset(entry) => self.indexes.push_offset(entry),
+                NewEntry::Time(entry) => self.indexes.push_time(entry),
+            };
+        });
     }
 
     /// Returns the largest timestamp in the segment.
     pub(crate) fn newest_timestamp(&self) -> Option<i64> {
-        self.latest.map(|latest| latest.timestamp)
+        self.indexer.newest_timestamp()
     }
 
-    fn relative(&self, offset: Offset) -> Option<u32> {
-        u32::try_from(offset.since(self.base_offset())).ok()
-    }
-
-    fn push_latest_time(&self) {
-        let Some(latest) = self.latest else { return };
-        let Some(relative) = self.relative(latest.offset) else {
-            return;
-        };
-        let last = self
-            .indexes
-            .time_count()
-            .checked_sub(1)
-            .and_then(|at| self.indexes.time(at));
-        // Time index entries must strictly increase in both timestamp and offset.
-        let grows =
-            last.is_none_or(|last| latest.timestamp > last.timestamp && relative > last.relative);
-        if grows {
-            self.indexes.push_time(TimeEntry {
-                timestamp: latest.timestamp,
-                relative,
-            });
+    fn push_latest_time(&mut self) {
+        if let Some(entry) = self.indexer.take_latest_time() {
+            self.indexes.push_time(entry);
         }
     }
 
     /// Makes the appended batches visible to readers, and writes buffered index entries once there
     /// are enough. On a full disk the entries stay buffered.
     pub(crate) fn publish(&mut self) {
-        self.segment.publish_end(self.end);
+        self.segment.publish_end(self.end());
         if self.indexes.offset_count() - self.offsets_written >= BUFFERED_ENTRIES_MAX {
             // Errors can be ignored: indexes can be rebuilt, and a fatal error has already taken
             // the log directory offline.
@@ -327,12 +272,7 @@ impl ActiveSegment {
             file,
             size,
         } = found;
-        let start = SegmentEnd {
-            position: 0,
-            offset: base_offset,
-        };
-        let mut active =
-            ActiveSegment::new(state, dir, base_offset, Arc::clone(file), start, created);
+        let mut active = ActiveSegment::new(state, dir, base_offset, Arc::clone(file), created);
         if size > 0 {
             let mut scan = HeaderScan::new(&**file, 0, size, LOOKUP_CHUNK);
             active.first_timestamp = scan.next()?.map(|found| found.header.max_timestamp);
@@ -341,22 +281,36 @@ impl ActiveSegment {
         if !kept.has_intact_last_time(&**file, base_offset, size)? {
             kept = StoredEntries::default();
         }
-        if let Some(last) = kept.offsets.last() {
-            active.restore(&kept);
-            active.end.position = u64::from(last.position);
+        let resumed = kept.offsets.last().map(|last| u64::from(last.position));
+        let mut scan = HeaderScan::new(&**file, resumed.unwrap_or(0), size, SCAN_CHUNK);
+        if resumed.is_some()
+            && let Some(indexed) = scan.next()?
+        {
+            active.restore(&kept, &indexed);
         }
-        let mut scan = HeaderScan::new(&**file, active.end.position, size, SCAN_CHUNK);
+        // A misplaced batch keeps its entry, or the new index would confirm the corruption.
+        let replaced = [&known.offsets[kept.offsets.len()..], &known.later_offsets].concat();
+        let indexed_file = IndexedFile {
+            file: &**file,
+            base_offset,
+            size,
+            end_offset: None,
+        };
+        let misplaced = indexed_file.misplaced_batches(active.end(), &replaced)?;
         while let Some(found) = scan.next()? {
-            active.index_batch(&found.header, interval_bytes);
+            let at = misplaced.binary_search_by_key(&found.position, |batch| batch.found.position);
+            let header = at.map_or(&found.header, |at| &misplaced[at].indexed);
+            active.index_batch(header, interval_bytes);
         }
-        active.segment.publish_end(active.end);
+        active.segment.publish_end(active.end());
         // This process has not checked these batches, so a read must.
         active.segment.evicted_end.store(size, Ordering::Release);
         Ok(active)
     }
 
-    /// Loads entries from the index files into the in-memory indexes.
-    fn restore(&mut self, kept: &StoredEntries) {
+    /// Loads entries from the index files into the in-memory indexes. `indexed` is the batch of the
+    /// last offset entry.
+    fn restore(&mut self, kept: &StoredEntries, indexed: &LocatedBatch) {
         for entry in &kept.offsets {
             self.indexes.push_offset(*entry);
         }
@@ -365,10 +319,13 @@ impl ActiveSegment {
         }
         self.offsets_written = kept.offsets.len();
         self.times_written = kept.times.len();
-        self.latest = kept.times.last().map(|entry| MaxTimestamp {
-            timestamp: entry.timestamp,
-            offset: self.base_offset().plus(i64::from(entry.relative)),
-        });
+        let last_time = kept.times.last().copied();
+        self.indexer = Indexer::resume(
+            self.base_offset(),
+            indexed.position,
+            &indexed.header,
+            last_time,
+        );
     }
 
     /// Returns the index entries that have been written to the index files.
@@ -380,6 +337,7 @@ impl ActiveSegment {
                 .filter_map(|at| self.indexes.offset(at))
                 .collect(),
             times: (0..times).filter_map(|at| self.indexes.time(at)).collect(),
+            later_offsets: Vec::new(),
         };
         if times < self.indexes.time_count() {
             return known.limit_to_time_index();
@@ -402,10 +360,10 @@ impl ActiveSegment {
     /// so that the next startup rebuilds them.
     pub(crate) fn seal(&mut self) -> Arc<Segment> {
         // Publish the final end, because readers keep this handle if the index write fails.
-        self.segment.publish_end(self.end);
+        self.segment.publish_end(self.end());
         self.release_preallocated();
         self.push_latest_time();
-        if self.end.position == 0 {
+        if self.end().position == 0 {
             return Arc::clone(&self.segment);
         }
         let written = self
@@ -419,7 +377,7 @@ impl ActiveSegment {
         let files = IndexFiles::new(&*self.state.files, &self.dir, self.base_offset(), "");
         let file = Arc::clone(&self.segment.file);
         let indexes = Indexes::in_files(files);
-        let sealed = Segment::new(self.base_offset(), file, indexes, self.end);
+        let sealed = Segment::new(self.base_offset(), file, indexes, self.end());
         Arc::new(sealed.with_max_timestamp(self.newest_timestamp()))
     }
 

@@ -1,7 +1,8 @@
 //! A segment's sparse indexes: offset to file position, and timestamp to offset.
 //!
 //! Indexes are only hints (guarantee `crash-recovery`). A lookup verifies the batch that an entry
-//! points to, and scans from the start of the segment on a mismatch. The active segment's indexes
+//! points to, and scans from the start of the segment on a mismatch, unless the entry shows that the
+//! batch may be corrupt (`misplaced.rs`). The active segment's indexes
 //! are in memory and written lazily. A sealed segment's entries are read from its files on demand,
 //! so they use no memory.
 
@@ -41,6 +42,28 @@ pub struct TimeEntry {
 }
 
 impl OffsetEntry {
+    /// Padding or a zeroed sector, unless it is the first entry and a different one follows.
+    pub(crate) const ZERO: OffsetEntry = OffsetEntry {
+        relative: 0,
+        position: 0,
+    };
+
+    /// Returns the entry for a batch of the segment at `base_offset`, if its numbers fit in one.
+    pub(crate) fn of(
+        base_offset: Offset,
+        position: u64,
+        last_offset: Offset,
+    ) -> Option<OffsetEntry> {
+        Some(OffsetEntry {
+            relative: u32::try_from(last_offset.since(base_offset)).ok()?,
+            position: u32::try_from(position).ok()?,
+        })
+    }
+
+    pub(crate) fn last_offset(self, base_offset: Offset) -> Offset {
+        base_offset.plus(i64::from(self.relative))
+    }
+
     pub(crate) fn encode(self) -> [u8; OFFSET_ENTRY] {
         ((u64::from(self.relative) << 32) | u64::from(self.position)).to_be_bytes()
     }
@@ -216,11 +239,29 @@ impl LazyIndex {
     }
 }
 
+/// Decodes an offset index up to the first entry that does not increase.
+pub(crate) fn increasing_offsets(index: &[u8]) -> Vec<OffsetEntry> {
+    let mut entries: Vec<OffsetEntry> = Vec::new();
+    for bytes in index.as_chunks::<OFFSET_ENTRY>().0 {
+        let entry = OffsetEntry::decode(*bytes);
+        if entries.last().is_some_and(|last| !entry.follows(*last)) {
+            break;
+        }
+        entries.push(entry);
+    }
+    if entries == [OffsetEntry::ZERO] {
+        entries.clear();
+    }
+    entries
+}
+
 /// The strictly increasing prefix of the entries in a segment's index files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredEntries {
     pub(crate) offsets: Vec<OffsetEntry>,
     pub(crate) times: Vec<TimeEntry>,
+    /// The offset entries that follow `offsets`, but whose batches must be scanned again.
+    pub(crate) later_offsets: Vec<OffsetEntry>,
 }
 
 impl StoredEntries {
@@ -234,15 +275,10 @@ impl StoredEntries {
                 .flatten()
                 .unwrap_or_default()
         };
-        let mut known = StoredEntries::default();
-        for bytes in read(names::OFFSET_INDEX).as_chunks::<OFFSET_ENTRY>().0 {
-            let entry = OffsetEntry::decode(*bytes);
-            let increases = known.offsets.last().is_none_or(|last| entry.follows(*last));
-            if !increases {
-                break;
-            }
-            known.offsets.push(entry);
-        }
+        let mut known = StoredEntries {
+            offsets: increasing_offsets(&read(names::OFFSET_INDEX)),
+            ..StoredEntries::default()
+        };
         for bytes in read(names::TIME_INDEX).as_chunks::<TIME_ENTRY>().0 {
             let entry = TimeEntry::decode(*bytes);
             let increases = known.times.last().is_none_or(|last| entry.follows(*last));
@@ -254,12 +290,15 @@ impl StoredEntries {
         known
     }
 
-    /// Drops the offset index entries after the last time index entry, so that those batches are
+    /// Sets aside the offset index entries after the last time index entry, so that those batches are
     /// scanned again. A crash can lose the end of the active `.timeindex` alone, and with it the
     /// largest timestamp.
     pub(crate) fn limit_to_time_index(mut self) -> StoredEntries {
         let timed = self.times.last().map(|last| last.relative);
-        self.offsets.retain(|entry| Some(entry.relative) <= timed);
+        let kept = self
+            .offsets
+            .partition_point(|entry| Some(entry.relative) <= timed);
+        self.later_offsets = self.offsets.split_off(kept);
         self
     }
 
@@ -283,7 +322,7 @@ impl StoredEntries {
             Err(ScanError::Bad { .. }) => None,
             Err(error @ ScanError::Io(_)) => return Err(error),
         };
-        let last_offset = base_offset.plus(i64::from(last.relative));
+        let last_offset = last.last_offset(base_offset);
         if found.is_none_or(|found| found.header.last_offset() != last_offset) {
             return Ok(StoredEntries::default());
         }
@@ -294,6 +333,7 @@ impl StoredEntries {
         Ok(StoredEntries {
             offsets: self.offsets[..below].to_vec(),
             times: times.copied().collect(),
+            later_offsets: Vec::new(),
         })
     }
 
@@ -416,7 +456,7 @@ impl Indexes {
             |index| self.offset_entry(index),
             predicate,
         );
-        self.hint(found)
+        Ok(self.hint(found)?.map(|(_, entry)| entry))
     }
 
     /// Finds the last entry that satisfies `predicate` by binary search. `predicate` must be true
@@ -430,7 +470,31 @@ impl Indexes {
             |index| self.time_entry(index),
             predicate,
         );
-        self.hint(found)
+        Ok(self.hint(found)?.map(|(_, entry)| entry))
+    }
+
+    /// Returns the offset entries from byte `position` of the segment on, at most `count`.
+    pub(crate) fn offsets_from(&self, position: u32, count: usize) -> io::Result<Vec<OffsetEntry>> {
+        let read = || {
+            let total = self.offset_count()?;
+            let is_before = |entry: OffsetEntry| entry.position < position;
+            let before = last_where(total, |index| self.offset_entry(index), is_before)?;
+            let first = before.map_or(0, |(index, _)| index + 1);
+            let count = count.min(total - first);
+            let open = match &self.source {
+                Source::Memory(indexes) => {
+                    let entries = (first..first + count).map(|index| indexes.offset(index));
+                    return Ok(entries.collect());
+                }
+                Source::Files(files) => files.offsets()?,
+            };
+            let Some(open) = open else { return Ok(None) };
+            let mut bytes = vec![0; count * OFFSET_ENTRY];
+            let read = read_full_at(&*open.file, &mut bytes, (first * OFFSET_ENTRY) as u64)?;
+            let entries = bytes[..read].as_chunks::<OFFSET_ENTRY>().0.iter();
+            Ok(Some(entries.copied().map(OffsetEntry::decode).collect()))
+        };
+        Ok(self.hint(read())?.unwrap_or_default())
     }
 
     /// Treats an index with a media error like a missing index (guarantee `crash-recovery`).
@@ -445,11 +509,12 @@ impl Indexes {
     }
 }
 
+/// Returns the last entry that satisfies `predicate`, with its number.
 fn last_where<E: Copy>(
     count: usize,
     get: impl Fn(usize) -> io::Result<Option<E>>,
     predicate: impl Fn(E) -> bool,
-) -> io::Result<Option<E>> {
+) -> io::Result<Option<(usize, E)>> {
     let mut low = 0;
     let mut high = count;
     let mut found = None;
@@ -457,7 +522,7 @@ fn last_where<E: Copy>(
         let middle = low + (high - low) / 2;
         match get(middle)? {
             Some(entry) if predicate(entry) => {
-                found = Some(entry);
+                found = Some((middle, entry));
                 low = middle + 1;
             }
             Some(_) | None => high = middle,

@@ -14,6 +14,7 @@ pub use crate::cleaner_marks::CleanerCheckpoint;
 pub use crate::epoch_cache::{EpochFile, EpochLine};
 pub use crate::index::{OFFSET_ENTRY, OffsetEntry, TIME_ENTRY, TimeEntry};
 pub use crate::meta::{PartitionMetadataError, parse_partition_metadata};
+pub use crate::misplaced::MisplacedBatch;
 pub use crate::producer_snapshot::{KafkaSnapshot, ProducerEntry, SnapshotError, parse_producers};
 pub use crate::scan::{BodyCrc, LocatedBatch};
 pub use crate::txn_index::{TXN_ENTRY, TxnEntry};

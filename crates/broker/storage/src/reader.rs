@@ -367,10 +367,13 @@ impl LogReader {
             }
             let within = |error: AttemptError| error.within(segment, offset);
             let search = segment.search(offset).map_err(|e| within(e.into()))?;
-            // Compaction leaves offsets without a batch, but so does a corrupt length or last offset in
-            // the batch before them. So check that batch before skipping any.
+            // Compaction leaves offsets without a batch, but so does a corrupt length or offset in the
+            // batch before them. So check that batch before skipping any.
             let check_gap = || match search.passed {
-                Some(passed) => match segment.verify_crc(&passed) {
+                Some(passed) => match segment
+                    .verify_crc(&passed)
+                    .and_then(|()| segment.confirm_offset(&passed))
+                {
                     Ok(()) => Ok(passed.header.size_bytes()),
                     Err(error) => Err(within(error.into())),
                 },

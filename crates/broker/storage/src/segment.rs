@@ -11,7 +11,8 @@ use std::sync::{Arc, OnceLock};
 use ottla_types::Offset;
 
 use crate::files::File;
-use crate::index::{Indexes, TimeEntry};
+use crate::index::{Indexes, OffsetEntry, TimeEntry};
+use crate::misplaced::IndexedFile;
 use crate::scan::{Corruption, HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
 
 /// The end of a segment, as a file position and an offset.
@@ -152,19 +153,8 @@ impl Segment {
         if let Some(entry) = hint {
             let position = u64::from(entry.position);
             let mut scan = HeaderScan::new(&*self.file, position, end.position, LOOKUP_CHUNK);
-            let last_offset = self.base_offset.plus(i64::from(entry.relative));
-            match scan.next() {
-                Ok(Some(found)) if found.header.last_offset() == last_offset => {
-                    return first_reaching(found, &mut scan, offset);
-                }
-                Ok(_)
-                | Err(ScanError::Bad {
-                    error: Corruption::Batch(_),
-                    ..
-                }) => self.indexes.distrust(),
-                // A read error does not invalidate the index, and a full scan would hit the same
-                // error.
-                Err(error) => return Err(error),
+            if let Some(found) = self.indexed_batch(entry, &mut scan)? {
+                return first_reaching(found, &mut scan, offset);
             }
         }
         let mut scan = HeaderScan::new(&*self.file, 0, end.position, self.scan_chunk());
@@ -197,25 +187,87 @@ impl Segment {
             .filter(|entry| u64::from(entry.position) > first.position)
         {
             let position = u64::from(entry.position);
-            let last_offset = self.base_offset.plus(i64::from(entry.relative));
             let mut scan = HeaderScan::new(&*self.file, position, end.position, LOOKUP_CHUNK);
-            match scan.next() {
-                Ok(Some(found)) if found.header.last_offset() == last_offset => {
-                    if fits(&found) {
-                        return last_fitting(found, &mut scan, fits);
-                    }
-                    below = position;
-                }
-                Ok(_)
-                | Err(ScanError::Bad {
-                    error: Corruption::Batch(_),
-                    ..
-                }) => self.indexes.distrust(),
-                Err(error) => return Err(error),
+            match self.indexed_batch(entry, &mut scan)? {
+                Some(found) if fits(&found) => return last_fitting(found, &mut scan, fits),
+                Some(_) | None => below = position,
             }
         }
         let mut scan = HeaderScan::new(&*self.file, first.end(), end.position, self.scan_chunk());
         last_fitting(first, &mut scan, fits)
+    }
+
+    /// Compares batches with their index entries, where they have one. `batches` are the positions and
+    /// last offsets of consecutive batches.
+    ///
+    /// # Errors
+    /// Fails if the index shows that a base offset may be corrupt, or a file cannot be read.
+    pub(crate) fn confirm_offsets(&self, batches: &[OffsetEntry]) -> Result<(), ScanError> {
+        let Some(first) = batches.first() else {
+            return Ok(());
+        };
+        for entry in self.indexes.offsets_from(first.position, batches.len())? {
+            let at = batches.binary_search_by_key(&entry.position, |batch| batch.position);
+            if at.is_ok_and(|at| batches[at] != entry) {
+                return self.on_mismatch(entry);
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Segment::confirm_offsets`], for one batch.
+    pub(crate) fn confirm_offset(&self, batch: &LocatedBatch) -> Result<(), ScanError> {
+        let own = OffsetEntry::of(self.base_offset, batch.position, batch.header.last_offset());
+        self.confirm_offsets(own.as_slice())
+    }
+
+    /// Reads the batch that `entry` points to from `scan`. Returns `None` if the index is corrupt.
+    fn indexed_batch(
+        &self,
+        entry: OffsetEntry,
+        scan: &mut HeaderScan<'_>,
+    ) -> Result<Option<LocatedBatch>, ScanError> {
+        match scan.next() {
+            Ok(Some(found))
+                if found.header.last_offset() == entry.last_offset(self.base_offset) =>
+            {
+                return Ok(Some(found));
+            }
+            Ok(_) => self.on_mismatch(entry)?,
+            Err(ScanError::Bad {
+                error: Corruption::Batch(_),
+                ..
+            }) => self.indexes.distrust(),
+            // A read error does not invalidate the index, and a full scan would hit the same error.
+            Err(error) => return Err(error),
+        }
+        Ok(None)
+    }
+
+    /// Fails if the batch that differs from `entry` may be the corrupt one of the two. Otherwise
+    /// disables the indexes.
+    fn on_mismatch(&self, entry: OffsetEntry) -> Result<(), ScanError> {
+        let end = self.end();
+        let before = self
+            .indexes
+            .last_offset_where(|before| before.position < entry.position)?;
+        let start = SegmentEnd {
+            position: before.map_or(0, |before| before.position.into()),
+            offset: self.base_offset,
+        };
+        let file = IndexedFile {
+            file: &*self.file,
+            base_offset: self.base_offset,
+            size: end.position,
+            end_offset: Some(end.offset),
+        };
+        let is_padding = entry == OffsetEntry::ZERO
+            && !matches!(self.indexes.offsets_from(0, 2)?[..], [first, second] if first == entry && second.follows(entry));
+        if !is_padding && let Some(batch) = file.misplaced_batches(start, &[entry])?.first() {
+            return Err(batch.found.misplaced());
+        }
+        self.indexes.distrust();
+        Ok(())
     }
 
     fn scan_chunk(&self) -> usize {

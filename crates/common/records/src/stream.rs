@@ -67,15 +67,16 @@ impl StreamCheck {
     /// Checks the next chunk and appends corrupt batches to `found`. Returns `false` once an
     /// invalid header prevents further checking.
     pub fn push(&mut self, bytes: &[u8], found: &mut Vec<BadBatch>) -> bool {
-        self.push_checking_epochs(bytes, found, |_| true)
+        self.push_checking_epochs(bytes, found, |_, _| true)
     }
 
     /// Like [`StreamCheck::push`], for a caller that knows the leader epoch of each offset.
+    /// `is_epoch_right` gets the position and header of each batch that is otherwise valid.
     pub fn push_checking_epochs(
         &mut self,
         mut bytes: &[u8],
         found: &mut Vec<BadBatch>,
-        is_epoch_right: impl Fn(&BatchHeader) -> bool,
+        mut is_epoch_right: impl FnMut(u64, &BatchHeader) -> bool,
     ) -> bool {
         while !bytes.is_empty() && !self.aborted {
             let wanted = match &self.body {
@@ -95,7 +96,7 @@ impl StreamCheck {
                 }
             }
             if self.body.as_ref().is_some_and(|body| body.left == 0) {
-                self.end(found, &is_epoch_right);
+                self.end(found, &mut is_epoch_right);
             }
         }
         !self.aborted
@@ -144,7 +145,11 @@ impl StreamCheck {
         self.header_bytes.clear();
     }
 
-    fn end(&mut self, found: &mut Vec<BadBatch>, is_epoch_right: impl Fn(&BatchHeader) -> bool) {
+    fn end(
+        &mut self,
+        found: &mut Vec<BadBatch>,
+        is_epoch_right: impl FnOnce(u64, &BatchHeader) -> bool,
+    ) {
         let Some(body) = self.body.take() else { return };
         let header = body.header;
         if body.crc == header.crc {
@@ -161,7 +166,9 @@ impl StreamCheck {
             // The CRC covers neither base offset nor leader epoch, but neither may decrease in a
             // log.
             Some(offsets())
-        } else if header.partition_leader_epoch < self.leader_epoch || !is_epoch_right(&header) {
+        } else if header.partition_leader_epoch < self.leader_epoch
+            || !is_epoch_right(body.position, &header)
+        {
             Some(BatchError::LeaderEpoch(header.partition_leader_epoch))
         } else {
             None

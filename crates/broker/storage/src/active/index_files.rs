@@ -22,6 +22,9 @@ impl ActiveSegment {
     }
 
     /// Truncates one index file to `size`. Returns `true` if the file was removed instead.
+    ///
+    /// Removed offset entries must not return after a power loss: one could name the position of a
+    /// later batch, which would then count as misplaced.
     fn truncate_index_file(
         &mut self,
         which: usize,
@@ -29,10 +32,15 @@ impl ActiveSegment {
         size: usize,
     ) -> Result<bool, DiskError> {
         let path = self.path(suffix);
-        if size > 0 {
+        let stored_bytes = || self.state.files.open(&path, Access::Read)?.size();
+        let needs_sync = suffix == names::OFFSET_INDEX
+            && stored_bytes().is_ok_and(|stored| stored > size as u64);
+        if size > 0 || needs_sync {
             let result = self.index_file(which, suffix).and_then(|file| {
                 self.state
-                    .check_write("truncate", &path, file.set_size(size as u64))
+                    .check_write("truncate", &path, file.set_size(size as u64))?;
+                let synced = if needs_sync { file.sync() } else { Ok(()) };
+                self.state.check_sync("sync", &path, synced)
             });
             match result {
                 Err(error) if error.is_transient() => {}
@@ -76,17 +84,6 @@ impl ActiveSegment {
             self.offsets_written = offsets;
         }
         Ok(())
-    }
-
-    /// Encodes the offset index and time index as they would be written for a sealed segment.
-    pub(crate) fn encode_sealed_indexes(&self) -> [Vec<u8>; 2] {
-        self.push_latest_time();
-        let offsets = (0..).map_while(|at| self.indexes.offset(at));
-        let times = (0..).map_while(|at| self.indexes.time(at));
-        [
-            offsets.flat_map(OffsetEntry::encode).collect(),
-            times.flat_map(TimeEntry::encode).collect(),
-        ]
     }
 
     fn append_entries(

@@ -9,17 +9,16 @@ use std::sync::Arc;
 
 use ottla_mutants::{Mutant, active};
 use ottla_records::{BatchError, BatchHeader};
-use ottla_types::WallClockMs;
 
-use crate::active::ActiveSegment;
 use crate::config::SEGMENT_BYTES_MAX;
 use crate::derived::DerivedFiles;
 use crate::error::{CleanError, DiskError};
 use crate::files::{Access, File, release_gradually, write_bytes_at};
 use crate::index::{IndexFiles, Indexes};
+use crate::indexer::{Indexer, NewEntry};
 use crate::names;
 use crate::reader::Shared;
-use crate::segment::{Segment, SegmentEnd};
+use crate::segment::Segment;
 
 /// The cleaner fsyncs after this many bytes, which limits how long it can delay a produce fsync.
 const SYNC_BYTES: u64 = 256 << 10;
@@ -31,13 +30,29 @@ pub(crate) struct Replacement {
     /// The segments being replaced, oldest first. Never empty.
     pub(crate) inputs: Vec<Arc<Segment>>,
     shared: Arc<Shared>,
-    /// Tracks the output segment's end and builds its indexes in memory.
-    output: ActiveSegment,
-    index_files: [Arc<dyn File>; 2],
+    log: Output,
+    offset_index: Output,
+    time_index: Output,
+    indexer: Indexer,
     index_interval_bytes: u32,
-    /// Batches that are not written yet.
-    buffer: Vec<u8>,
     synced_bytes: u64,
+}
+
+/// A file that is written from its start to its end.
+#[derive(Debug)]
+struct Output {
+    file: Arc<dyn File>,
+    written_bytes: u64,
+    unwritten: Vec<u8>,
+}
+
+impl Output {
+    fn write(&mut self) -> io::Result<()> {
+        write_bytes_at(&*self.file, &self.unwritten, self.written_bytes)?;
+        self.written_bytes += self.unwritten.len() as u64;
+        self.unwritten.clear();
+        Ok(())
+    }
 }
 
 impl Replacement {
@@ -46,42 +61,48 @@ impl Replacement {
         first: Arc<Segment>,
         index_interval_bytes: u32,
     ) -> Result<Replacement, DiskError> {
-        let Shared { state, dir, .. } = &**shared;
-        let [log, offsets, times] = SUFFIXES.map(|suffix| {
+        let state = &shared.state;
+        let create = |suffix| {
             let path = path(shared, &first, suffix, names::TEMPORARY);
-            state.check_read("create", &path, state.files.open(&path, Access::Replace))
-        });
-        let start = SegmentEnd {
-            position: 0,
-            offset: first.base_offset,
+            let file = state.files.open(&path, Access::Replace);
+            state.check_read("create", &path, file).map(|file| Output {
+                file,
+                written_bytes: 0,
+                unwritten: Vec::new(),
+            })
         };
         Ok(Replacement {
-            output: ActiveSegment::new(state, dir, start.offset, log?, start, WallClockMs(0)),
-            index_files: [offsets?, times?],
+            log: create(names::LOG)?,
+            offset_index: create(names::OFFSET_INDEX)?,
+            time_index: create(names::TIME_INDEX)?,
+            indexer: Indexer::new(first.base_offset),
             inputs: vec![first],
             shared: Arc::clone(shared),
             index_interval_bytes,
-            buffer: Vec::new(),
             synced_bytes: 0,
         })
     }
 
     pub(super) fn size_bytes(&self) -> u64 {
-        self.output.end().position
+        self.indexer.end().position
     }
 
     /// Buffers one batch and returns its record count.
     pub(super) fn push(&mut self, batch: &[u8]) -> Result<i32, BatchError> {
         let header = BatchHeader::parse(batch)?;
-        self.output.index_batch(&header, self.index_interval_bytes);
-        self.buffer.extend_from_slice(batch);
+        self.indexer
+            .push(&header, self.index_interval_bytes, |entry| match entry {
+                NewEntry::Offset(entry) => self.offset_index.unwritten.extend(entry.encode()),
+                NewEntry::Time(entry) => self.time_index.unwritten.extend(entry.encode()),
+            });
+        self.log.unwritten.extend_from_slice(batch);
         Ok(header.record_count)
     }
 
     /// Writes the buffered batches and returns their size in bytes.
     pub(super) fn write(&mut self, free_bytes_min: u64) -> Result<u64, CleanError> {
         let Shared { state, dir, .. } = &*self.shared;
-        let len = self.buffer.len() as u64;
+        let len = self.log.unwritten.len() as u64;
         let end = self.size_bytes();
         if len == 0 {
             return Ok(0);
@@ -96,11 +117,15 @@ impl Replacement {
         {
             return Err(DiskError::NoSpace.into());
         }
-        let file = &*self.output.segment.file;
-        self.check_write(write_bytes_at(file, &self.buffer, end - len))?;
-        self.buffer.clear();
+        check_write(&self.shared, self.log.write())?;
+        for index in [&mut self.offset_index, &mut self.time_index] {
+            if index.unwritten.len() as u64 >= SYNC_BYTES {
+                check_write(&self.shared, index.write())?;
+                state.check_sync("sync", dir, index.file.sync())?;
+            }
+        }
         if end - self.synced_bytes >= SYNC_BYTES {
-            state.check_sync("sync", dir, file.sync())?;
+            state.check_sync("sync", dir, self.log.file.sync())?;
             self.synced_bytes = end;
         }
         Ok(len)
@@ -108,18 +133,17 @@ impl Replacement {
 
     /// Writes the indexes and makes all three files durable. Also syncs the directory, so that
     /// after a crash no outdated `.swap` file covers the input segments.
-    pub(super) fn complete(&self) -> Result<(), CleanError> {
-        for (file, entries) in self
-            .index_files
-            .iter()
-            .zip(self.output.encode_sealed_indexes())
-        {
-            self.check_write(write_bytes_at(&**file, &entries, 0))?;
+    pub(super) fn complete(&mut self) -> Result<(), CleanError> {
+        if let Some(entry) = self.indexer.take_latest_time() {
+            self.time_index.unwritten.extend(entry.encode());
         }
-        for file in self.index_files.iter().chain([&self.output.segment.file]) {
+        for index in [&mut self.offset_index, &mut self.time_index] {
+            check_write(&self.shared, index.write())?;
+        }
+        for output in [&self.offset_index, &self.time_index, &self.log] {
             self.shared
                 .state
-                .check_sync("sync", &self.shared.dir, file.sync())?;
+                .check_sync("sync", &self.shared.dir, output.file.sync())?;
         }
         Ok(self.shared.state.sync_dir_if_present(&self.shared.dir)?)
     }
@@ -142,16 +166,16 @@ impl Replacement {
         state.check_write("rename", dir, renamed)?;
         let inputs = Vec::from_iter(self.inputs.iter().map(|input| input.base_offset));
         derived.swap.begin(state, dir, &inputs);
-        let base_offset = self.output.base_offset();
+        let base_offset = self.inputs[0].base_offset;
         let indexes = IndexFiles::new(&*state.files, dir, base_offset, names::TEMPORARY);
-        let file = Arc::clone(&self.output.segment.file);
+        let file = Arc::clone(&self.log.file);
         let output = Segment::new(
             base_offset,
             file,
             Indexes::in_files(indexes),
-            self.output.end(),
+            self.indexer.end(),
         );
-        Ok(output.with_max_timestamp(self.output.newest_timestamp()))
+        Ok(output.with_max_timestamp(self.indexer.newest_timestamp()))
     }
 
     /// Completes the swap and removes the replaced segments, or the output if it was never swapped
@@ -178,16 +202,13 @@ impl Replacement {
         }
         removed.unwrap_or(Ok(()))
     }
+}
 
-    fn check_write(&self, result: io::Result<()>) -> Result<(), CleanError> {
-        match result {
-            // The partition was deleted. This is not a disk failure.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(CleanError::Interrupted),
-            result => Ok(self
-                .shared
-                .state
-                .check_write("write", &self.shared.dir, result)?),
-        }
+fn check_write(log: &Shared, result: io::Result<()>) -> Result<(), CleanError> {
+    match result {
+        // The partition was deleted. This is not a disk failure.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(CleanError::Interrupted),
+        result => Ok(log.state.check_write("write", &log.dir, result)?),
     }
 }
 

@@ -3,11 +3,15 @@
 use std::{fs, io};
 
 use ottla_records::{BATCH_OVERHEAD, BatchError};
+use ottla_types::Offset;
 
 use crate::files::{OsFile, read_full_at};
+use crate::index::increasing_offsets;
+use crate::misplaced::{IndexedFile, MisplacedBatch};
 use crate::scan::{
     BodyCrc, Corruption, HeaderScan, LOOKUP_CHUNK, LocatedBatch, ScanError, read_body,
 };
+use crate::segment::SegmentEnd;
 
 /// A file of record batches.
 #[derive(Debug)]
@@ -60,6 +64,30 @@ impl SegmentFile {
             headers: HeaderScan::new(&self.file, 0, self.size_bytes, LOOKUP_CHUNK),
             buffer: Vec::new(),
         }
+    }
+
+    /// Returns the batches for which `index`, the content of the segment's offset index, gives other
+    /// offsets that would fit too. `end_offset` is the base offset of the next segment, if there is one.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read.
+    pub fn misplaced_batches(
+        &self,
+        base_offset: Offset,
+        end_offset: Option<Offset>,
+        index: &[u8],
+    ) -> io::Result<Vec<MisplacedBatch>> {
+        let file = IndexedFile {
+            file: &self.file,
+            base_offset,
+            size: self.size_bytes,
+            end_offset,
+        };
+        let start = SegmentEnd {
+            position: 0,
+            offset: base_offset,
+        };
+        file.misplaced_batches(start, &increasing_offsets(index))
     }
 
     /// Determines why the batch at `position` is invalid: zeros, a torn write or a bad header.

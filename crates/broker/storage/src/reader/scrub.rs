@@ -6,9 +6,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_records::{BadBatch, BatchHeader, StreamCheck};
+use ottla_records::BadBatch;
 use ottla_types::Offset;
 
+use super::slice_check::BatchCheck;
 use super::{AttemptError, Damage, LogReader, LogSlice, SliceCheck, Snapshot};
 use crate::error::ReadError;
 use crate::files::{File, is_removed, is_unreadable, read_full_at};
@@ -34,7 +35,7 @@ pub struct LogScrub {
 struct OpenSegment {
     base_offset: Offset,
     file: Arc<dyn File>,
-    check: StreamCheck,
+    check: BatchCheck,
     position: u64,
     end: u64,
     /// The offset after the part of this segment that is being scrubbed.
@@ -113,12 +114,12 @@ impl LogScrub {
             }
             let len = buffer.len().min(left);
             let position = open.position;
-            let offset = open.check.next_offset();
+            let offset = open.check.stream.next_offset();
             let read = read_full_at(&*open.file, &mut buffer[..len], position);
             match read {
                 Ok(read) if read == len => {
                     open.position += read as u64;
-                    self.check(&buffer[..read]);
+                    self.check(&buffer[..read])?;
                     return Ok(Some(read));
                 }
                 Ok(_) => self.record_damage(position, offset, &"unexpected end of file"),
@@ -171,17 +172,20 @@ impl LogScrub {
         self.damage
     }
 
-    fn check(&mut self, bytes: &[u8]) {
-        let Some(open) = &mut self.open else { return };
+    fn check(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let Some(open) = &mut self.open else {
+            return Ok(());
+        };
         let mut found = Vec::new();
-        let epochs = self.reader.shared.epochs.load();
-        let is_epoch_right = |header: &BatchHeader| epochs.confirms(header);
-        let can_continue = open
-            .check
-            .push_checking_epochs(bytes, &mut found, is_epoch_right);
+        let can_continue = open.check.push(&self.reader.shared, bytes, &mut found);
         if open.position == open.end {
-            open.check.finish(&mut found);
-            open.check.end_at(open.next_offset.get(), &mut found);
+            open.check.stream.finish(&mut found);
+            open.check.stream.end_at(open.next_offset.get(), &mut found);
+        }
+        let segment = &self.snapshot.segments[self.snapshot.index_of(open.base_offset)];
+        match open.check.find_misplaced(segment) {
+            Err(error) if is_removed(&error) => {}
+            misplaced => found.extend(misplaced?),
         }
         // Ignore corruption below the log start offset, unless it makes later batches unreachable.
         let start = self.reader.log_start_offset();
@@ -189,6 +193,7 @@ impl LogScrub {
         if let Some(bad) = found.iter().find(matters) {
             self.record_damage(bad.position, bad.offset.max(start.get()), &bad.error);
         }
+        Ok(())
     }
 
     /// Returns whether a corrupt batch may hold records at or after `start`. Uses the next batch's
@@ -252,7 +257,7 @@ impl LogScrub {
             self.open = Some(OpenSegment {
                 base_offset: segment.base_offset,
                 file,
-                check: StreamCheck::new(segment.base_offset.get()),
+                check: BatchCheck::new(segment.base_offset, 0),
                 position: 0,
                 end,
                 next_offset: segment.end().offset.min(self.flushed),

@@ -269,6 +269,7 @@ fn first_record(
     };
     let batch = read_batch(&*segment.file, found, BATCH_BYTES_MAX)?;
     let batch = batch.ok_or_else(|| bad(BatchError::Length(found.header.batch_length)))?;
+    segment.confirm_offset(found)?;
     let header = &found.header;
     if !epochs.confirms(header) {
         return Err(bad(BatchError::LeaderEpoch(header.partition_leader_epoch)));

@@ -10,6 +10,7 @@ use crate::{
     CleanError, CleanLimits, CleanPass, CleanStats, CleanStep, CompactionConfig, LogConfig,
 };
 
+mod base_offsets;
 mod faults;
 mod moves;
 mod replicas;

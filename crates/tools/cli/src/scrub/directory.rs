@@ -9,8 +9,8 @@ use std::{
 use indicatif::ProgressBar;
 use ottla_format::{LEVEL_FILE, level_of};
 use ottla_records::{BadBatch, BatchError, StreamCheck};
-use ottla_storage::inspect;
-use ottla_types::Levels;
+use ottla_storage::inspect::{self, FileKind, SegmentFile};
+use ottla_types::{Levels, Offset};
 use serde::Serialize;
 
 use super::{bar, verdict};
@@ -31,6 +31,8 @@ struct Segment {
     end_offset: Option<i64>,
     /// Whether this is the active segment, which may end in a partial batch after a crash.
     is_last: bool,
+    /// Whether compaction may have left gaps in the partition's offsets.
+    is_compacted: bool,
 }
 
 #[derive(Default, Serialize)]
@@ -131,10 +133,12 @@ fn find(directory: &Path, report: &mut Report) -> Outcome<Vec<Segment>> {
     let mut all = Vec::new();
     for partition in partitions {
         let mut segments = Vec::new();
+        let mut is_compacted = false;
         for entry in fs::read_dir(&partition)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             report.has_partitions |= inspect::is_partition_metadata(&name);
+            is_compacted |= FileKind::of(&name) == Some(FileKind::CleanerMarks);
             if inspect::is_quarantined(&name) {
                 report.set_aside.push(entry.path());
             }
@@ -147,6 +151,7 @@ fn find(directory: &Path, report: &mut Report) -> Outcome<Vec<Segment>> {
                 size: entry.metadata()?.len(),
                 end_offset: None,
                 is_last: false,
+                is_compacted: false,
             });
         }
         segments.sort_by_key(|segment| segment.base_offset);
@@ -156,7 +161,10 @@ fn find(directory: &Path, report: &mut Report) -> Outcome<Vec<Segment>> {
         if let Some(last) = segments.last_mut() {
             last.is_last = true;
         }
-        all.extend(segments);
+        all.extend(segments.into_iter().map(|segment| Segment {
+            is_compacted,
+            ..segment
+        }));
     }
     report.set_aside.sort();
     Ok(all)
@@ -187,6 +195,9 @@ fn check(segment: &Segment, report: &mut Report, bar: &ProgressBar) -> io::Resul
     if let Some(end_offset) = segment.end_offset.filter(|_| size == segment.size) {
         check.end_at(end_offset, &mut found);
     }
+    if segment.is_compacted && found.is_empty() {
+        found = find_misplaced(segment, file.into_inner())?;
+    }
     report.segments += 1;
     report.batches += check.batches();
     for bad in found {
@@ -199,6 +210,30 @@ fn check(segment: &Segment, report: &mut Report, bar: &ProgressBar) -> io::Resul
         }
     }
     Ok(())
+}
+
+/// Compares the batches with the offset index, which alone confirms a base offset next to a gap.
+fn find_misplaced(segment: &Segment, file: File) -> io::Result<Vec<BadBatch>> {
+    // A broker rebuilds an index that it cannot read.
+    let index = fs::read(segment.path.with_extension("index")).unwrap_or_default();
+    // If a running broker has replaced the segment, this may be the index of the new one.
+    if fs::metadata(&segment.path).map(|now| now.len()).ok() != Some(segment.size) {
+        return Ok(Vec::new());
+    }
+    let misplaced = SegmentFile::new(file, segment.size).misplaced_batches(
+        Offset::saturating(segment.base_offset),
+        segment.end_offset.map(Offset::saturating),
+        &index,
+    )?;
+    let bad = misplaced.into_iter().map(|batch| BadBatch {
+        position: batch.found.position,
+        offset: batch.previous_end.get(),
+        error: BatchError::Offsets {
+            base_offset: batch.found.header.base_offset,
+            last_offset_delta: batch.found.header.last_offset_delta,
+        },
+    });
+    Ok(bad.collect())
 }
 
 fn finding(segment: &Segment, bad: &BadBatch) -> Finding {
@@ -302,6 +337,24 @@ mod tests {
         assert_eq!((report.segments, report.batches), (3, 7));
         assert_eq!(report.damaged[0].path, first);
         assert_eq!(exit(root.path()), Some(Exit::Failed));
+    }
+
+    #[test]
+    fn a_batch_that_has_moved_within_a_compaction_gap_is_damage() {
+        let root = tempfile::tempdir().unwrap();
+        let partition = root.path().join("t-0");
+        let first = segment(&partition, 0);
+        segment(&partition, 10);
+        let mut bytes = fs::read(&first).unwrap();
+        let last = bytes.len() / 3 * 2;
+        let entry = [9_u32, u32::try_from(last).unwrap()].map(u32::to_be_bytes);
+        fs::write(first.with_extension("index"), entry.concat()).unwrap();
+        fs::write(partition.join("cleaner-marks"), "").unwrap();
+        for (base_offset, expected) in [(8, None), (6, Some(Exit::Failed))] {
+            bytes[last + 7] = base_offset;
+            fs::write(&first, &bytes).unwrap();
+            assert_eq!(exit(root.path()), expected);
+        }
     }
 
     #[test]

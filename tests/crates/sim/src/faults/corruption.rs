@@ -79,20 +79,6 @@ impl World {
         } else {
             rng.index(corrupt.len())
         };
-        // Next to a compaction gap, a corrupt base offset cannot be detected (ADR 13).
-        if byte < size_of::<i64>()
-            && next
-                <= self
-                    .checks
-                    .seen
-                    .get(&(node, id))?
-                    .stored
-                    .marks
-                    .touched
-                    .get()
-        {
-            return None;
-        }
         corrupt[byte] ^= 1 << rng.below(8);
         if rng.chance(100) {
             corrupt.fill(0);

@@ -19,7 +19,7 @@ fn copy_batch(leader: &TestLog, follower: &mut TestLog) -> bool {
     accepted
 }
 
-fn copy_all(leader: &TestLog, follower: &mut TestLog) {
+pub(super) fn copy_all(leader: &TestLog, follower: &mut TestLog) {
     while follower.log.log_end_offset() < leader.log.log_end_offset() {
         assert!(copy_batch(leader, follower));
     }
