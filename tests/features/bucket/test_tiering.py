@@ -205,6 +205,24 @@ def test_compaction_erases_values_from_the_bucket(rig: Rig, site: Site) -> None:
     assert is_compacted()
 
 
+def test_a_fetch_does_not_end_at_an_emptied_batch_in_the_bucket(site: Site) -> None:
+    """kafkajs advances only by records, so it would repeat such a fetch for ever."""
+    config = {"cleanup.policy": "compact", "min.compaction.lag.ms": str(_HOUR_MS), "local.retention.ms": "1"}
+    topic = Topic(site, TIERED | config)
+    # Each object has a large record that stays, and ends with one that the next object replaces.
+    for index in range(3):
+        for record in librdkafka.Record(b"%d" % index, bytes(700_000)), librdkafka.Record(b"replaced", b""):
+            librdkafka.produce(site.bootstrap, topic.topic, [record])
+        until("the upload", lambda: topic.offset(EARLIEST_LOCAL) == topic.offset())
+    topic.configure({"min.compaction.lag.ms": "0"})
+
+    def first_offset() -> int | None:
+        return next((record.offset for batch in batches(topic.fetch(1)) for record in batch), None)
+
+    until("compaction", lambda: first_offset() != 1)
+    assert first_offset() == 2
+
+
 @on(DIRECTORY, *SERVERS)
 def test_the_objects_of_a_soft_deleted_topic_stay_until_it_is_purged(rig: Rig, site: Site) -> None:
     topic, other = (Topic(site, TIERED | {"file.delete.delay.ms": str(_HOUR_MS)}) for _ in range(2))

@@ -15,6 +15,8 @@ use ottla_types::{LeaderEpoch, Offset};
 
 /// The decompression limit per batch, as in a local search (guarantee `bounded-resources`).
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
+/// The most bytes of empty batches that a read passes. That also bounds the chunks that it downloads.
+const EMPTIED_BYTES_MAX: usize = 1 << 10;
 
 /// Returns the reader for [`ottla_broker::BrokerConfig::remote_reader`].
 pub fn reader(bucket: Bucket) -> Arc<dyn RemoteReader> {
@@ -31,10 +33,7 @@ impl RemoteReader for BucketReader {
     ) -> BoxFuture<'static, Option<Arc<dyn RemoteBatches>>> {
         let bucket = self.0.clone();
         Box::pin(async move {
-            let chunk = bucket
-                .read(source.id, &source.log, offset, &source.tenant)
-                .await
-                .ok()?;
+            let chunk = read_past_empty_batches(&bucket, &source, offset).await?;
             Some(Arc::new(Batches(chunk)) as Arc<dyn RemoteBatches>)
         })
     }
@@ -73,6 +72,35 @@ impl RemoteReader for BucketReader {
             }
         })
     }
+}
+
+/// Reads the chunk at `offset`. If compaction has emptied all its remaining batches, returns them
+/// with the next chunk, because a client that advances only by records would fetch them for ever.
+async fn read_past_empty_batches(
+    bucket: &Bucket,
+    source: &RemoteSource,
+    offset: Offset,
+) -> Option<RemoteChunk> {
+    let read = |offset| bucket.read(source.id, &source.log, offset, &source.tenant);
+    let mut chunk = read(offset).await.ok()?;
+    while chunk.end < source.log.end
+        && batches_from(&chunk, offset).all(|(header, _)| header.record_count == 0)
+    {
+        let emptied = Vec::from_iter(batches_from(&chunk, offset).map(|(_, batch)| batch)).concat();
+        if emptied.len() > EMPTIED_BYTES_MAX {
+            break;
+        }
+        let Ok(mut next) = read(chunk.end).await else {
+            break;
+        };
+        let later = batches_from(&next, chunk.end).map(|(_, batch)| batch);
+        next.batches = Vec::from_iter([&emptied[..]].into_iter().chain(later))
+            .concat()
+            .into();
+        next.start = chunk.start;
+        chunk = next;
+    }
+    Some(chunk)
 }
 
 #[derive(Debug)]
