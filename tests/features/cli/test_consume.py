@@ -71,6 +71,7 @@ def test_consume_says_at_a_terminal_that_it_is_waiting(cli: Cli) -> None:
     topic = cli.topic("wait")
     cli.fill(topic, 7)
     cases = {(): "waiting for new records; up to 7 are older, see --from-beginning", ("--last", 1): "new records"}
+    cases[("--until-end",)] = "without a start, --until-end prints nothing: see --from-beginning"
     for arguments, expected in cases.items():
         ours, theirs = pty.openpty()
         with open(ours, "rb", buffering=0) as terminal:

@@ -139,7 +139,8 @@ async fn uncopied_writes(
     }
     let problems = surplus.into_iter().filter(|&(_, count)| count > 0).filter_map(|(id, count)| {
         let topic = image.topic_name(id)?;
-        Some(format!("the source has {count} records in {topic} that were not copied before the promotion"))
+        let (records, were) = if count == 1 { ("record", "was") } else { ("records", "were") };
+        Some(format!("the source has {count} {records} in {topic} that {were} not copied before the promotion"))
     });
     Ok(problems.collect())
 }

@@ -274,6 +274,9 @@ impl ConsumeLoop {
         let mut bytes = Vec::new();
         let mut stall = StallTimer::start(self.arguments.connection.timeout);
         let mut announces_wait = io::stderr().is_terminal();
+        if announces_wait && self.arguments.until_end && self.plan.starts_at_end {
+            eprintln!("ottla: without a start, --until-end prints nothing: see --from-beginning");
+        }
         while !self.is_done() {
             let polled = self.reader.poll().await?;
             self.print(&polled, &mut bytes).await?;
