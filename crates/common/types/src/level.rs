@@ -22,8 +22,10 @@ impl Level {
     pub const V2: Level = Level(2);
     /// The formats of Ottla 0.4.0.
     pub const V3: Level = Level(3);
-    /// The level of the next release. Until then, formats may still be added to it.
+    /// The formats of Ottla 0.5.0.
     pub const V4: Level = Level(4);
+    /// The level of the next release. Until then, formats may still be added to it.
+    pub const V5: Level = Level(5);
 }
 
 impl fmt::Display for Level {

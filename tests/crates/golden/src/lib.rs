@@ -15,7 +15,7 @@ use ottla_types::Level;
 
 /// The first Ottla release with each feature level, from level 1. A level's formats are frozen once
 /// the workspace has that version.
-const RELEASES: [[u32; 3]; 3] = [[0, 2, 0], [0, 3, 0], [0, 4, 0]];
+const RELEASES: [[u32; 3]; 4] = [[0, 2, 0], [0, 3, 0], [0, 4, 0], [0, 5, 0]];
 
 const UPDATE: &str = "OTTLA_WRITE_GOLDEN=1 cargo test --workspace --lib golden_";
 const GUIDE: &str = "See \"Changing a format\" in docs/CONTRIBUTING.md.";
