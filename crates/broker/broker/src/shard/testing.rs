@@ -40,10 +40,11 @@ pub(super) fn id(topic: u128, partition: i32) -> PartitionId {
     }
 }
 
-/// Returns the state of a partition whose only replica is on `broker`. The rig is broker 1.
+/// Returns the state of a partition whose only in-sync replica is on `broker`. The rig is broker 1. A
+/// second replica is absent, so that `acks=1` is answered at the append, and not after the sync.
 pub(super) fn on(broker: i32) -> PartitionRecord {
     ottla_metadata::StoredPartition {
-        replicas: vec![BrokerId(broker)],
+        replicas: vec![BrokerId(broker), BrokerId(99)],
         isr: vec![BrokerId(broker)],
         leader: Some(BrokerId(broker)),
         ..Default::default()

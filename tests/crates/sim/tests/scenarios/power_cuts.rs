@@ -23,13 +23,13 @@ pub(crate) fn single_node() -> Scenario {
 }
 
 #[test]
-fn a_record_with_acks_1_survives_a_kill_before_its_sync() {
+fn an_appended_record_survives_a_kill_before_its_sync() {
     single_node().run(|cluster| {
         let id = cluster.partition();
         use_journal(cluster, id);
         cluster.delay_syncs(1, 0, HUNG);
         cluster
-            .try_produce(1, batch(id, "last"), Acks::Leader)
+            .try_produce(1, batch(id, "last"), Acks::None)
             .unwrap();
         cluster.kill(1);
         cluster.repair_disk(1, 0);
@@ -139,7 +139,7 @@ fn a_partly_written_batch_is_removed_after_a_power_loss() {
             cluster.delay_syncs(1, 0, HUNG);
             for _ in 0..8 {
                 cluster
-                    .try_produce(1, batch(id, &"x".repeat(5_000)), Acks::Leader)
+                    .try_produce(1, batch(id, &"x".repeat(5_000)), Acks::None)
                     .unwrap();
             }
             cluster.cut_power(1);
