@@ -296,7 +296,8 @@ impl ActiveSegment {
             size,
             end_offset: None,
         };
-        let misplaced = indexed_file.misplaced_batches(active.end(), &replaced)?;
+        let SegmentEnd { position, offset } = active.end();
+        let misplaced = indexed_file.misplaced_batches(position, offset, &replaced)?;
         while let Some(found) = scan.next()? {
             let at = misplaced.binary_search_by_key(&found.position, |batch| batch.found.position);
             let header = at.map_or(&found.header, |at| &misplaced[at].indexed);

@@ -43,7 +43,7 @@ pub struct TimeEntry {
 
 impl OffsetEntry {
     /// Padding or a zeroed sector, unless it is the first entry and a different one follows.
-    pub(crate) const ZERO: OffsetEntry = OffsetEntry {
+    const ZERO: OffsetEntry = OffsetEntry {
         relative: 0,
         position: 0,
     };
@@ -495,6 +495,17 @@ impl Indexes {
             Ok(Some(entries.copied().map(OffsetEntry::decode).collect()))
         };
         Ok(self.hint(read())?.unwrap_or_default())
+    }
+
+    /// Returns whether an entry that a search has found is only zeros in the file.
+    pub(crate) fn is_padding(&self, entry: OffsetEntry) -> io::Result<bool> {
+        if entry != OffsetEntry::ZERO {
+            return Ok(false);
+        }
+        Ok(match self.offsets_from(0, 2)?[..] {
+            [first, second] => first != entry || !second.follows(first),
+            _ => true,
+        })
     }
 
     /// Treats an index with a media error like a missing index (guarantee `crash-recovery`).

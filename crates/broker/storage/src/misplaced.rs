@@ -11,7 +11,6 @@ use ottla_types::Offset;
 use crate::files::File;
 use crate::index::OffsetEntry;
 use crate::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
-use crate::segment::SegmentEnd;
 
 /// A batch that may have been stored with other offsets.
 #[derive(Clone, Copy, Debug)]
@@ -34,28 +33,29 @@ pub(crate) struct IndexedFile<'a> {
 }
 
 impl IndexedFile<'_> {
-    /// Returns the batches from `start` on that `entries`, which are in order, place elsewhere. An
-    /// invalid header ends the search, because other checks report it.
+    /// Returns the batches from byte `start` on that `entries`, which are in order, place elsewhere.
+    /// The earlier batches end at `previous_end`. An invalid header ends the search, because other
+    /// checks report it.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
     pub(crate) fn misplaced_batches(
         self,
-        start: SegmentEnd,
+        start: u64,
+        mut previous_end: Offset,
         mut entries: &[OffsetEntry],
     ) -> std::io::Result<Vec<MisplacedBatch>> {
         let distance = entries.last().map_or(0, |last| u64::from(last.position));
-        let chunk = match distance.saturating_sub(start.position) > LOOKUP_CHUNK as u64 {
+        let chunk = match distance.saturating_sub(start) > LOOKUP_CHUNK as u64 {
             true => SCAN_CHUNK,
             false => LOOKUP_CHUNK,
         };
-        let mut scan = HeaderScan::new(self.file, start.position, self.size, chunk);
+        let mut scan = HeaderScan::new(self.file, start, self.size, chunk);
         let mut next_valid = || match scan.next() {
             Err(ScanError::Io(error)) => Err(error),
             next => Ok(next.unwrap_or(None)),
         };
         let mut misplaced = Vec::new();
-        let mut previous_end = start.offset;
         let mut next = next_valid()?;
         while let Some(found) = next.filter(|_| !entries.is_empty()) {
             next = next_valid()?;

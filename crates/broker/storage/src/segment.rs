@@ -251,19 +251,17 @@ impl Segment {
         let before = self
             .indexes
             .last_offset_where(|before| before.position < entry.position)?;
-        let start = SegmentEnd {
-            position: before.map_or(0, |before| before.position.into()),
-            offset: self.base_offset,
-        };
+        let start = before.map_or(0, |before| before.position.into());
         let file = IndexedFile {
             file: &*self.file,
             base_offset: self.base_offset,
             size: end.position,
             end_offset: Some(end.offset),
         };
-        let is_padding = entry == OffsetEntry::ZERO
-            && !matches!(self.indexes.offsets_from(0, 2)?[..], [first, second] if first == entry && second.follows(entry));
-        if !is_padding && let Some(batch) = file.misplaced_batches(start, &[entry])?.first() {
+        let misplaced = file.misplaced_batches(start, self.base_offset, &[entry])?;
+        if let Some(batch) = misplaced.first()
+            && !self.indexes.is_padding(entry)?
+        {
             return Err(batch.found.misplaced());
         }
         self.indexes.distrust();

@@ -11,7 +11,6 @@ use crate::misplaced::{IndexedFile, MisplacedBatch};
 use crate::scan::{
     BodyCrc, Corruption, HeaderScan, LOOKUP_CHUNK, LocatedBatch, ScanError, read_body,
 };
-use crate::segment::SegmentEnd;
 
 /// A file of record batches.
 #[derive(Debug)]
@@ -83,11 +82,7 @@ impl SegmentFile {
             size: self.size_bytes,
             end_offset,
         };
-        let start = SegmentEnd {
-            position: 0,
-            offset: base_offset,
-        };
-        file.misplaced_batches(start, &increasing_offsets(index))
+        file.misplaced_batches(0, base_offset, &increasing_offsets(index))
     }
 
     /// Determines why the batch at `position` is invalid: zeros, a torn write or a bad header.

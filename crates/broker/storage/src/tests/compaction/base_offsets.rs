@@ -126,6 +126,18 @@ fn an_index_entry_that_does_not_fit_between_the_neighbours_is_harmless() {
 }
 
 #[test]
+fn a_zeroed_index_is_harmless() {
+    let intact = with_gaps();
+    let files = with_gaps().stop();
+    for path in paths_with(&files, ".index") {
+        files.corrupt(&path, |bytes| bytes.fill(0));
+    }
+    let rig = TestLog::open(files, intact.log.config().clone());
+    assert!(!is_found_by_scrub(&rig.log));
+    assert_eq!(rig.contents(), intact.contents());
+}
+
+#[test]
 fn index_entries_from_before_a_truncation_do_not_accuse_the_batches_after_it() {
     let leader = with_gaps();
     for seed in 0..20 {
