@@ -51,6 +51,9 @@ const START: MonotonicMs = MonotonicMs(1 << 42);
 #[derive(Debug)]
 pub struct ActivityLog {
     started: Instant,
+    /// In tests, time passes only by `advance`.
+    #[cfg(test)]
+    elapsed: Mutex<Duration>,
     budget: Budget,
     table: Mutex<Table>,
 }
@@ -100,6 +103,8 @@ impl ActivityLog {
     fn with_capacity(bytes: usize) -> ActivityLog {
         ActivityLog {
             started: Instant::now(),
+            #[cfg(test)]
+            elapsed: Mutex::default(),
             budget: Budget::new("client_activity_bytes", bytes),
             table: Mutex::default(),
         }
@@ -135,7 +140,11 @@ impl ActivityLog {
 
     /// Returns the current time on the clock of all records.
     pub fn now(&self) -> MonotonicMs {
-        self.time(Instant::now())
+        #[cfg(not(test))]
+        let instant = Instant::now();
+        #[cfg(test)]
+        let instant = self.instant();
+        self.time(instant)
     }
 
     pub fn usage(&self) -> Usage {
@@ -348,6 +357,24 @@ impl Drop for Activity {
 }
 
 #[cfg(test)]
+impl ActivityLog {
+    pub(crate) fn advance(&self, time: Duration) {
+        *self.elapsed.lock() += time;
+    }
+
+    fn instant(&self) -> Instant {
+        self.started + *self.elapsed.lock()
+    }
+}
+
+#[cfg(test)]
+impl Activity {
+    pub(crate) fn instant(&self) -> Instant {
+        self.log.instant()
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use ottla_rpc::convert::partition_id;
 
@@ -357,12 +384,12 @@ mod tests {
         let address = [10, 0, 0, 1].into();
         let activity = log.open(ClientIdentity::new(principal, address, "app", ["", ""]));
         let ids = (0..partitions).map(|index| partition_id(&[7; 16], index).unwrap());
-        activity.on_fetch(Instant::now(), ids.map(Fetched::without_offset));
+        activity.on_fetch(log.instant(), ids.map(Fetched::without_offset));
         activity
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_tenant_beyond_its_share_loses_only_its_own_records() {
+    #[test]
+    fn a_tenant_beyond_its_share_loses_only_its_own_records() {
         let log = Arc::new(ActivityLog::with_capacity(100_000));
         drop(fetch(&log, "User:other", 10));
         (0..1_000).for_each(|_| drop(fetch(&log, "User:flood", 10)));
@@ -380,7 +407,7 @@ mod tests {
         );
 
         drop((wide, late));
-        tokio::time::advance(Duration::from_millis(RETENTION_MS)).await;
+        log.advance(Duration::from_millis(RETENTION_MS));
         log.expire(|_| true);
         assert_eq!(log.usage().used, 0);
     }

@@ -3,8 +3,6 @@
 
 use std::{net::IpAddr, ops::Range, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, advance};
-
 use ottla_access::{Operation, Resource};
 use ottla_budget::Tenant;
 use ottla_coordinator::MemberState;
@@ -49,7 +47,7 @@ fn fetch(connection: &Activity, offset: i64) {
         is_at_end: offset == 1_000,
         ..Fetched::without_offset(id())
     };
-    connection.on_fetch(Instant::now(), [fetched].into_iter());
+    connection.on_fetch(connection.instant(), [fetched].into_iter());
 }
 
 impl World {
@@ -147,13 +145,13 @@ impl World {
 
     /// Lets `member` send heartbeats, and runs `step` before each measurement. Returns the verdicts
     /// without repetitions.
-    async fn watch(&mut self, member: &Activity, seconds: u64, step: impl Fn()) -> Vec<Verdict> {
+    fn watch(&mut self, member: &Activity, seconds: u64, step: impl Fn()) -> Vec<Verdict> {
         let mut verdicts = Vec::new();
         for _ in 0..seconds / STEP.as_secs() {
             member.on_member("g", "m", MemberEvent::Heartbeat(None));
             step();
             verdicts.push(self.verdict());
-            advance(STEP).await;
+            self.log.advance(STEP);
         }
         verdicts.dedup();
         verdicts
@@ -163,24 +161,24 @@ impl World {
 const UNKNOWN: Verdict = (GroupStatus::Unknown, None);
 const HANGS: Verdict = (GroupStatus::Stuck, Some(Cause::SlowHandler));
 
-#[tokio::test(start_paused = true)]
-async fn a_hang_is_unknown_again_after_the_coordinator_or_the_leader_has_moved() {
+#[test]
+fn a_hang_is_unknown_again_after_the_coordinator_or_the_leader_has_moved() {
     let mut world = World::new();
     let member = world.join(JAVA);
     fetch(&member, 0);
-    assert_eq!(world.watch(&member, 60, || ()).await, [UNKNOWN, HANGS]);
+    assert_eq!(world.watch(&member, 60, || ()), [UNKNOWN, HANGS]);
     world.history = History::default();
-    assert_eq!(world.watch(&member, 60, || ()).await, [UNKNOWN, HANGS]);
+    assert_eq!(world.watch(&member, 60, || ()), [UNKNOWN, HANGS]);
     world.partition.leader_epoch = LeaderEpoch::saturating(9);
-    assert_eq!(world.watch(&member, 60, || ()).await, [UNKNOWN, HANGS]);
+    assert_eq!(world.watch(&member, 60, || ()), [UNKNOWN, HANGS]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn missing_fetches_prove_nothing_while_a_broker_has_not_reported() {
+#[test]
+fn missing_fetches_prove_nothing_while_a_broker_has_not_reported() {
     let mut world = World::new();
     let member = world.join(JAVA);
     world.is_complete = false;
-    assert_eq!(world.watch(&member, 90, || ()).await, [UNKNOWN]);
+    assert_eq!(world.watch(&member, 90, || ()), [UNKNOWN]);
     world.is_complete = true;
     assert_eq!(
         world.verdict(),
@@ -188,43 +186,43 @@ async fn missing_fetches_prove_nothing_while_a_broker_has_not_reported() {
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_member_that_fetches_from_another_address_or_with_long_waits_is_not_stuck() {
+#[test]
+fn a_member_that_fetches_from_another_address_or_with_long_waits_is_not_stuck() {
     let mut world = World::new();
     let member = world.join(JAVA);
     let translated = world.connect("User:app", [10, 0, 0, 2], JAVA);
     assert_eq!(
-        world.watch(&member, 90, || fetch(&translated, 1_000)).await,
+        world.watch(&member, 90, || fetch(&translated, 1_000)),
         [UNKNOWN]
     );
 
     let mut world = World::new();
     let member = world.join(JAVA);
-    member.on_long_poll(Instant::now() + Duration::from_secs(120));
-    assert_eq!(world.watch(&member, 90, || ()).await, [UNKNOWN]);
+    member.on_long_poll(member.instant() + Duration::from_secs(120));
+    assert_eq!(world.watch(&member, 90, || ()), [UNKNOWN]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_quiet_partition_of_a_fetch_session_is_still_being_fetched() {
+#[test]
+fn a_quiet_partition_of_a_fetch_session_is_still_being_fetched() {
     let mut world = World::new();
     let member = world.join(JAVA);
     world.partition.committed = Some(5);
     fetch(&member, 1_000);
-    let empty_fetch = || member.on_fetch(Instant::now(), std::iter::empty());
-    assert_eq!(world.watch(&member, 90, empty_fetch).await, [UNKNOWN]);
+    let empty_fetch = || member.on_fetch(member.instant(), std::iter::empty());
+    assert_eq!(world.watch(&member, 90, empty_fetch), [UNKNOWN]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn librdkafka_hangs_only_if_it_has_broken_its_habit_of_committing() {
+#[test]
+fn librdkafka_hangs_only_if_it_has_broken_its_habit_of_committing() {
     for (pause_s, first_commit, expected) in [(0, 40, HANGS), (0, 600, UNKNOWN), (60, 40, UNKNOWN)]
     {
         let mut world = World::new();
         let member = world.join("librdkafka");
         fetch(&member, 0);
         let prefetch = || fetch(&member, 1_000);
-        world.watch(&member, pause_s, prefetch).await;
+        world.watch(&member, pause_s, prefetch);
         world.commit(&member, first_commit);
-        let verdicts = world.watch(&member, 90, prefetch).await;
+        let verdicts = world.watch(&member, 90, prefetch);
         assert_eq!(
             verdicts.last(),
             Some(&expected),
@@ -233,8 +231,8 @@ async fn librdkafka_hangs_only_if_it_has_broken_its_habit_of_committing() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_stranger_cannot_make_a_group_stuck_or_hide_its_cause() {
+#[test]
+fn a_stranger_cannot_make_a_group_stuck_or_hide_its_cause() {
     let mut world = World::new();
     let stranger = world.connect("User:stranger", HOST, JAVA);
     let fail = || {
@@ -255,17 +253,17 @@ async fn a_stranger_cannot_make_a_group_stuck_or_hide_its_cause() {
     );
     let member = world.join(JAVA);
     fetch(&member, 0);
-    assert_eq!(world.watch(&member, 60, fail).await, [UNKNOWN, HANGS]);
+    assert_eq!(world.watch(&member, 60, fail), [UNKNOWN, HANGS]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_runs_of_a_job_before_it_caught_up_are_no_crash_loop() {
+#[test]
+fn the_runs_of_a_job_before_it_caught_up_are_no_crash_loop() {
     let mut world = World::new();
     world.verdict();
     for (start, end) in [(0, 300), (300, 600), (600, 1_000)] {
         let run = world.join(JAVA);
         fetch(&run, start);
-        advance(STEP).await;
+        world.log.advance(STEP);
         world.commit(&run, end);
         run.close();
         world.group.members = Some(Vec::new());
@@ -273,7 +271,7 @@ async fn the_runs_of_a_job_before_it_caught_up_are_no_crash_loop() {
         world.partition.backlog.as_mut().unwrap().timestamp = (end < 1_000).then_some(0);
         for _ in 0..4 {
             assert_ne!(world.verdict().0, GroupStatus::Stuck);
-            advance(STEP).await;
+            world.log.advance(STEP);
         }
     }
     let backlog = world.partition.backlog.as_mut().unwrap();
@@ -287,12 +285,12 @@ async fn the_runs_of_a_job_before_it_caught_up_are_no_crash_loop() {
         has_records: true,
         ..Fetched::without_offset(id())
     };
-    run.on_fetch(Instant::now(), [fetched].into_iter());
+    run.on_fetch(run.instant(), [fetched].into_iter());
     assert_ne!(world.verdict().0, GroupStatus::Stuck);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_denial_ends_with_the_next_fetch() {
+#[test]
+fn a_denial_ends_with_the_next_fetch() {
     let mut world = World::new();
     let member = world.join(JAVA);
     let kind = ErrorKind::Denied(Operation::Read);
@@ -307,28 +305,26 @@ async fn a_denial_ends_with_the_next_fetch() {
         world.verdict(),
         (GroupStatus::Stuck, Some(Cause::AccessDenied))
     );
-    advance(STEP).await;
+    world.log.advance(STEP);
     fetch(&member, 0);
     assert_eq!(world.verdict(), UNKNOWN);
 }
 
-#[tokio::test(start_paused = true)]
-async fn fetches_that_were_lost_with_their_leader_prove_nothing() {
+#[test]
+fn fetches_that_were_lost_with_their_leader_prove_nothing() {
     let mut world = World::new();
     let member = world.join("librdkafka");
     let on_leader = world.connect("User:app", HOST, "librdkafka");
     member.on_offset_lookup("g", ["t"].into_iter(), false);
     world.commit(&member, 26);
-    world.watch(&member, 20, || fetch(&on_leader, 1_000)).await;
+    world.watch(&member, 20, || fetch(&on_leader, 1_000));
 
     world.lost_connections = 1..2;
     world.partition.leader_epoch = LeaderEpoch::saturating(9);
-    assert_eq!(world.watch(&member, 120, || ()).await, [UNKNOWN]);
+    assert_eq!(world.watch(&member, 120, || ()), [UNKNOWN]);
     let on_new_leader = world.connect("User:app", HOST, "librdkafka");
     assert_eq!(
-        world
-            .watch(&member, 120, || fetch(&on_new_leader, 1_000))
-            .await,
+        world.watch(&member, 120, || fetch(&on_new_leader, 1_000)),
         [UNKNOWN]
     );
 }
