@@ -153,10 +153,13 @@ impl SharePartition {
     }
 
     /// Reverts an acquisition whose records were not sent, so that it does not count as a delivery.
+    /// If its locks have expired meanwhile, a later acquisition by the same session keeps its own.
     pub fn cancel(&mut self, session: SessionId, acquired: &[Acquired]) {
-        for Acquired { offsets, .. } in acquired {
-            self.update(offsets.clone(), |state| match state {
-                RecordState::Acquired(count, owner, _) if owner == session => {
+        for range in acquired {
+            self.update(range.offsets.clone(), |state| match state {
+                RecordState::Acquired(count, owner, _)
+                    if owner == session && count == range.delivery_count =>
+                {
                     Some(RecordState::Available(count - 1))
                 }
                 _ => None,

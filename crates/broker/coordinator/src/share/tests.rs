@@ -88,6 +88,23 @@ fn a_reloaded_share_partition_keeps_acknowledgements_and_drops_locks() {
     );
 }
 
+/// A request can wait for the coordinator for longer than its locks last.
+#[test]
+fn a_late_cancellation_keeps_the_lock_of_a_later_delivery_to_the_same_session() {
+    let mut partition = empty();
+    assert_eq!(take(&mut partition, span(0, 3)), [(0, 3, 1)]);
+    partition.release(|_, _| true);
+    assert_eq!(take(&mut partition, span(0, 3)), [(0, 3, 2)]);
+    for (delivery_count, locked) in [(1, 3), (2, 0)] {
+        let acquired = Acquired {
+            offsets: span(0, 3),
+            delivery_count,
+        };
+        partition.cancel(SESSION, &[acquired]);
+        assert_eq!(partition.locked(), locked);
+    }
+}
+
 /// KAFKA-19476: a lock expired while the log start offset moved past its record.
 #[test]
 fn an_expired_lock_below_the_log_start_is_archived() {
