@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_types::{Offset, PartitionId, PartitionIndex, WallClockMs, with_causes};
+use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId, WallClockMs, with_causes};
 
 use super::Key;
 use super::reservations::Reservation;
@@ -367,7 +367,8 @@ impl LogDir {
         let from = self.path().join(names::partition_dir(topic, partition));
         let key = (topic.to_owned(), partition);
         let owner = self.checkpoints.lock().owners.get(&key).copied();
-        if let Some(topic_id) = owner.map_or_else(|| self.topic_id_in(&from), |id| Ok(Some(id)))? {
+        let owner = owner.map_or_else(|| self.topic_id_in(&from), |id| Ok(Some(id)))?;
+        if let Some(topic_id) = owner {
             let id = PartitionId {
                 topic_id,
                 partition,
@@ -382,18 +383,17 @@ impl LogDir {
         self.state
             .check_write("rename", &from, self.state.files.rename(&from, &to))?;
         // The directory name can be reused now, even though the rename is not durable yet.
-        self.free_name(topic, partition);
+        self.free_name(topic, partition, owner);
         // The next partition creation or `purge_deleted` syncs the rename. After a power loss
         // before that, startup finds an unassigned partition and deletes it again.
         Ok(())
     }
 
     /// Drops the checkpoint entries and name reservation of a partition whose directory was
-    /// renamed.
-    fn free_name(&self, topic: &str, partition: PartitionIndex) {
+    /// renamed. `owner` is the topic id of that directory, if it had one.
+    fn free_name(&self, topic: &str, partition: PartitionIndex, owner: Option<TopicId>) {
         self.state.deregister(topic, partition);
         let key = (topic.to_owned(), partition);
-        let owner = self.checkpoints.lock().owners.get(&key).copied();
         if let Some(topic_id) = owner {
             let id = PartitionId {
                 topic_id,
@@ -429,11 +429,11 @@ impl LogDir {
                 Disposal::Delete => self.delete_partition(topic, id.partition)?,
                 Disposal::SoftDelete(state) => {
                     self.set_aside_as_soft_deleted(topic, id, state)?;
-                    self.free_name(topic, id.partition);
+                    self.free_name(topic, id.partition, Some(id.topic_id));
                 }
                 Disposal::KeepAsStray => {
                     self.set_aside_as_stray(topic, id.partition)?;
-                    self.free_name(topic, id.partition);
+                    self.free_name(topic, id.partition, Some(id.topic_id));
                     // Make the rename durable, because `ottla stray import` refers to the new name.
                     self.state.sync_dir(self.path())?;
                 }

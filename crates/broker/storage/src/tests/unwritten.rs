@@ -223,3 +223,17 @@ fn a_log_swapped_with_an_unwritten_one_is_refused_until_it_is_back() {
     assert_eq!(rig.contents(), [batch]);
     assert!(!rig.recovery.damaged_below_durable && rig.dir.is_unwritten(TOPIC, other.partition));
 }
+
+#[test]
+fn a_log_that_became_a_stray_before_its_first_checkpoint_has_not_vanished() {
+    let mut rig = TestLog::new(config());
+    rig.append("some value", 1);
+    rig.flush();
+    let committed = vec![rig.checkpoint_entry(rig.log.log_end_offset())];
+    rig.dir.save_high_watermarks(committed).unwrap();
+    let files = Arc::new(rig.files.after_kill());
+    let (dir, _) = LogDir::open(&root(), BrokerId(1), files).unwrap();
+    dir.dispose(TOPIC, id(), crate::Disposal::KeepAsStray)
+        .unwrap();
+    assert!(!dir.has_vanished(id()));
+}
