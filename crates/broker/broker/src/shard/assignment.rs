@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use ottla_metadata::{Changed, Image};
+use ottla_metadata::{Changed, DiskFault, Image, PartitionRecord};
 use ottla_partition::{Now, Partition, RecoveredLog};
 use ottla_replication::slot::{Expectations, Placement};
 use ottla_types::{PartitionId, PartitionIndex, SubscriptionId, TopicId};
@@ -139,7 +139,7 @@ impl Shard {
         if let Some(record) = record.filter(|record| record.replicas().contains(&broker_id)) {
             Placement::Assigned(Expectations {
                 must_be_complete: self.must_be_complete(id),
-                is_offline: record.is_offline_on(broker_id),
+                is_offline: record.is_offline_on(broker_id) && !self.has_undeleted_log(id, record),
             })
         } else if image.soft_deleted_topics.contains_key(&id.topic_id) {
             Placement::SoftDeleted
@@ -149,6 +149,24 @@ impl Shard {
             let removal = image.last_removal(id, broker_id);
             removal.map_or(Placement::Unknown, Placement::Reassigned)
         }
+    }
+
+    /// Returns whether a disk that an offline replica waits for has its log, still under the name that a
+    /// soft deletion gave it. Recovery has then not opened the log.
+    fn has_undeleted_log(&self, id: PartitionId, record: &PartitionRecord) -> bool {
+        let Some(DiskFault::Offline { directories, .. }) =
+            record.disk_fault(self.env.config.broker_id)
+        else {
+            return false;
+        };
+        record.inherited().undeleted
+            && self.disks.iter().any(|disk| {
+                directories.contains(&disk.opened.directory_id)
+                    && !disk.log_dir.failed()
+                    && disk
+                        .log_dir
+                        .with_soft_deleted(|logs| logs.contains_key(&id))
+            })
     }
 
     fn hosted_of(&self, topic_id: TopicId) -> impl Iterator<Item = PartitionId> {

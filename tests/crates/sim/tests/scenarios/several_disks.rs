@@ -205,6 +205,24 @@ fn a_soft_deleted_log_whose_disk_was_missing_during_the_undelete_becomes_a_stray
 }
 
 #[test]
+fn an_undeleted_log_returns_with_a_disk_that_was_removed_before_its_broker_knew() {
+    two_disks().run(|cluster| {
+        let id = create_on(cluster, 1, "back", &[1]);
+        cluster.soft_delete_topic(id);
+        cluster.wait_until("the deletion", |cluster| cluster.has_file(1, "-retained"));
+        cluster.withhold_metadata(1);
+        assert_eq!(cluster.undelete_topic(id), Outcome::Done);
+        cluster.kill(1);
+        cluster.repair_network();
+        let absent = cluster.unmount(1, 1);
+        cluster.start(1);
+        restart_with(cluster, absent);
+        cluster.wait_in_sync(id);
+        assert_eq!(cluster.consume(id), ["first"]);
+    });
+}
+
+#[test]
 fn after_a_quorum_recovery_an_operator_must_remove_the_outdated_one_of_two_log_copies() {
     two_disks().run(|cluster| {
         let id = create_on(cluster, 1, "rebuilt", &[2, 1]);
