@@ -2,7 +2,7 @@
 //! follower sessions.
 //!
 //! Each part of the state is a type with its own logic, which reads the rest through a
-//! [`Context`] and returns what must happen next. [`Partition`] only coordinates the parts:
+//! `Context` and returns what must happen next. [`Partition`] only coordinates the parts:
 //!
 //! | file | subject |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! Decides when and how a replica removes records from the end of its log, whatever the reason.
 //!
 //! Every [`Request`] takes the same steps: check the role, wait for a stalled disk, save a stray,
-//! apply one [`Change`], and retry after a failure. [`Request::plan`] is the table of the ways in
+//! apply one [`Change`], and retry after a failure. `Request::plan` is the table of the ways in
 //! which the requests differ. Retention and compaction, which remove old records, are not here.
 //!
 //! # Invariants
