@@ -123,7 +123,7 @@ def test_an_unmounted_disk_counts_as_failed(start_cluster: Start, workspace: Pat
         assert page.column("Log directory", "#disks") == [str(a), f"{disk.path / 'b'} failed"]
         assert not list(disk.path.iterdir())
         cluster.stop(1)
-    assert "its log is in a log directory that is absent" in cluster.log(1)
+    assert "its log is missing, or in a log directory that is absent" in cluster.log(1)
     # A replacement needs no confirmation.
     subprocess.run(["mount", "-t", "tmpfs", "none", disk.path], check=True)
     cluster.restart(1)

@@ -17,8 +17,6 @@ from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
 NEWER = [b"newer-%d" % number for number in range(100)]
-#: Such a log saves no high watermark between checkpoints, so a follower cannot prove that its records were committed.
-WITHOUT_FSYNC = pytest.mark.parametrize("has_fsync", [False], ids=["without-fsync"])
 
 
 @pytest.fixture
@@ -43,14 +41,21 @@ def run(start_cluster: Callable[..., OttlaProcesses], has_fsync: bool) -> Scenar
         entry = struct.pack(">iq", 0, len(run.acknowledged))
         return any(entry in file.read_bytes() for file in cluster.data_dir(node).glob("ottla-high-watermarks.*"))
 
-    if has_fsync:
-        # Until the high watermarks are saved, followers cannot tell these records from writes in flight (ADR 63).
-        until("the saved high watermarks", LIMIT_S, lambda: all(map(has_saved_high_watermark, (1, 2, 3))))
+    # Until the high watermarks are saved, followers cannot tell these records from writes in flight (ADR 63).
+    until("the saved high watermarks", LIMIT_S, lambda: all(map(has_saved_high_watermark, (1, 2, 3))))
     cluster.kill(2, 3)
     client = topics.admin(run.bootstrap)
     until("an ISR of one", LIMIT_S, lambda: (found := topics.describe(client, TOPIC)) and list(found[0].isr) == [1])
     cluster.kill(1)
     return run
+
+
+@pytest.fixture
+def unsaved(run: Scenario) -> None:
+    """As if the followers had crashed before they saved the high watermark that proves `NEWER` to be committed."""
+    for node in (2, 3):
+        for file in run.cluster.data_dir(node).glob("ottla-high-watermarks.*"):
+            file.unlink()
 
 
 @pytest.mark.full
@@ -67,6 +72,7 @@ def test_the_last_in_sync_replica_does_not_lead_without_its_directory(run: Scena
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("has_fsync", [False, True])
 def test_a_leader_on_an_old_snapshot_does_not_overrule_the_saved_high_watermarks(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(1)
@@ -86,7 +92,7 @@ def test_a_replica_with_a_longer_log_replaces_a_leader_on_an_old_disk_snapshot(r
 
 
 @pytest.mark.full
-@WITHOUT_FSYNC
+@pytest.mark.usefixtures("unsaved")
 def test_records_overwritten_by_a_leader_on_an_old_snapshot_are_reported_and_importable(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(1)
@@ -96,9 +102,8 @@ def test_records_overwritten_by_a_leader_on_an_old_snapshot_are_reported_and_imp
     run.assert_healed()
 
     health = run.cli.attempt("cluster health")
-    assert health.code == 1 and "may have been acknowledged" in health.out, health
+    assert "keeps records that the cluster does not serve" in health.out, health
     assert "truncated offsets 1 to 100 of orders-0" in run.cli.attempt("cluster events").out
-    assert any(run.cluster.metric(node, "ottla_broker_possible_loss_strays") for node in (2, 3))
 
     run.cli.run("stray import", TOPIC, "--as", "recovered", "--execute")
     topics.wait_in_sync(run.cluster, "recovered")
@@ -191,6 +196,7 @@ def test_a_damaged_log_is_kept_as_a_stray_after_re_replication_from_an_outdated_
     run.cluster.restart(3)
     until("bad health", LIMIT_S, lambda: "may have been acknowledged" in run.cli.attempt("cluster health").out)
     assert run.cli.attempt("cluster health").code == 1
+    assert run.cluster.metric(2, "ottla_broker_possible_loss_strays") > 0
     assert "had corrupt segments of orders-0" in run.cli.attempt("cluster events").out
 
     # The first batch is corrupt. One stray has the others, and one the whole file.
@@ -203,7 +209,7 @@ def test_a_damaged_log_is_kept_as_a_stray_after_re_replication_from_an_outdated_
 
 
 @pytest.mark.full
-@WITHOUT_FSYNC
+@pytest.mark.usefixtures("unsaved")
 def test_an_incomplete_stray_import_fails_even_if_producers_write_the_missing_offsets(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(1)
@@ -223,7 +229,7 @@ def test_an_incomplete_stray_import_fails_even_if_producers_write_the_missing_of
 
 
 @pytest.mark.full
-@WITHOUT_FSYNC
+@pytest.mark.usefixtures("unsaved")
 def test_a_follower_does_not_truncate_until_it_has_disk_space_to_save_the_records(run: Scenario) -> None:
     reserves = ("ottla.produce.free.bytes.min", "ottla.replication.free.bytes.min")
     run.restore(1)

@@ -55,7 +55,7 @@ def test_after_a_promotion_retries_are_deduplicated_zombies_fenced_and_producer_
     assert copy.read() == expected
 
     topic.append("stray")
-    mirror.reports("problems", f"1 records in {topic.topic}")
+    mirror.reports("problems", f"1 record in {topic.topic}")
     (group := GroupOffset(topic)).commit(1)
     late = f"{topic.topic}-late"
     source.cli.run(f"topic create {late} -p 1")
