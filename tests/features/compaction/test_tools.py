@@ -48,9 +48,10 @@ def test_tools_accept_compacted_logs_and_find_a_lost_value(
     dumped = Cli(binary).run("dump-log --deep", *topic.directory(2).glob("*.log"), *topic.directory(2).glob("*index"))
     assert re.search(r"\b0 records.*crc ok", dumped.out), dumped
 
-    # Remove the first batch. The broker cannot distinguish the resulting offset gap from compaction.
+    # Remove the first batch and the index. The broker then cannot distinguish the resulting offset gap from compaction.
     data = segment.read_bytes()
     segment.write_bytes(data[12 + int.from_bytes(data[8:12]):])
+    segment.with_suffix(".index").unlink()
     cluster.restart(2)
     topics.wait_in_sync(cluster, topic.name)
     assert "compaction-keeps-latest" in cluster.cli.run(*check, "--patience", "1s", code=1).out
