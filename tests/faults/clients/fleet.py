@@ -60,7 +60,7 @@ LIBRARIES = (
     Library("librdkafka 2.0", "librdkafka", Durability.ACKS_ALL, packages="confluent-kafka-2.0"),
     Library("kafka-python 3.0", "kafka_python", Durability.IDEMPOTENT, packages="kafka-python-3"),
     Library("kafka-python 2.3", "kafka_python", Durability.ACKS_1),
-    Library("aiokafka 0.14", "aiokafka_client", Durability.ACKS_1),
+    Library("aiokafka 0.15", "aiokafka_client", Durability.ACKS_1),
 )
 
 

@@ -27,7 +27,7 @@ _SETTINGS = {"ottla.state.bytes.max": str(1 << 20), "min.insync.replicas": "2"}
 #: Longer than the default `request.timeout.ms` of every library.
 _PAUSE_S = 45
 _FLOOD_IDS = range(600)
-_NEED_A_NEW_PRODUCER = ("kafka-python 2.3", "aiokafka 0.14")
+_NEED_A_NEW_PRODUCER = ("kafka-python 2.3", "aiokafka 0.15")
 
 
 def _flood(leader: codec.Client, topic: str) -> None:
