@@ -3,7 +3,7 @@
 # deploy/build-image.sh uses only the first stage, and adds a binary of the host.
 ARG BASE_IMAGE=debian:bookworm-slim
 # Its C library must not be newer than that of BASE_IMAGE.
-ARG RUST_IMAGE=rust:1-bookworm
+ARG RUST_IMAGE=rust:1.100-bookworm
 ARG MICROMAMBA_IMAGE=mambaorg/micromamba:2.0.5
 
 FROM ${BASE_IMAGE} AS runtime

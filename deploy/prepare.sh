@@ -45,21 +45,18 @@ native_version() {
     sed --quiet "/^name = \"$1\"/{n;s/.*+[a-z.]*\(.*\)\"/\1/p}" "$OTTLA_ROOT/Cargo.lock"
 }
 
-# download_rocksdb VERSION WORK: puts conda-forge's static library into WORK/lib, with zstd and the C++ library.
+# download_rocksdb VERSION WORK: puts conda-forge's static library into WORK/lib, with the C++ library.
 download_rocksdb() {
-    local conda platform zstd
+    local conda platform
     conda=$(type -P micromamba mamba conda | head --lines=1)
     [ -n "$conda" ] || return 1
     platform=$(uname --machine)
-    zstd=$(native_version zstd-sys)
     echo "downloading RocksDB $1 from conda-forge" >&2
     "$conda" create --yes --quiet --prefix "$2/env" --override-channels --channel conda-forge \
-        "rocksdb=$1=*default" "zstd-static=$zstd" "libstdcxx-devel_linux-${platform#x86_}" >&2 &&
-        printf 'Name: zstd\nDescription:\nVersion: %s\nLibs: -L${pcfiledir} -lzstd\n' "$zstd" >"$2/libzstd.pc" &&
-        cp "$2"/env/lib/lib{rocksdb,zstd}.a "$(find "$2/env" -name libstdc++.a -print -quit)" "$2/lib" &&
+        "rocksdb=$1=*default" "libstdcxx-devel_linux-${platform#x86_}" >&2 &&
+        cp "$2"/env/lib/librocksdb.a "$(find "$2/env" -name libstdc++.a -print -quit)" "$2/lib" &&
         c++ -fPIC -c "$OTTLA_ROOT/deploy/snappy-overload.cc" -o "$2/snappy-overload.o" &&
-        ar rs "$2/lib/librocksdb.a" "$2/snappy-overload.o" &&
-        mv "$2/libzstd.pc" "$2/lib"
+        ar rs "$2/lib/librocksdb.a" "$2/snappy-overload.o"
 }
 
 # compile_rocksdb VERSION WORK: puts a static library compiled from the crate's sources into WORK/lib.
@@ -67,7 +64,7 @@ compile_rocksdb() {
     echo "compiling RocksDB $1, once: 20 to 30 minutes on two cores (with micromamba installed it is downloaded)" >&2
     cargo build --locked --release --manifest-path "$OTTLA_ROOT/Cargo.toml" --target-dir "$2/target" \
         --package librocksdb-sys &&
-        cp "$2"/target/release/build/librocksdb-sys-*/out/librocksdb.a "$2/lib"
+        cp "$2"/target/release/build/librocksdb-sys/*/out/librocksdb.a "$2/lib"
 }
 
 # Points cargo at one static RocksDB for all profiles and clones. A ROCKSDB_LIB_DIR of the user's own is kept.
@@ -86,10 +83,6 @@ prepare_rocksdb() {
             mv "$work/lib" "$library" && rm -rf "$work"
     ) 9>"$library.lock" || return
     export ROCKSDB_LIB_DIR=$library ROCKSDB_STATIC=1
-    # Otherwise the crate compiles zstd itself.
-    if pkg-config --exact-version="$(native_version zstd-sys)" "$library/libzstd.pc" 2>/dev/null; then
-        export ZSTD_SYS_USE_PKG_CONFIG=1 PKG_CONFIG_PATH=$library
-    fi
 }
 
 # prepare_build [PACKAGE...]: everything that `cargo build` needs, and these packages.

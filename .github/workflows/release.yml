@@ -25,7 +25,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # The binary needs the glibc of its build, so this is the Debian release of the image's base and not the runner's
     # newer one. The container has no conda, so both machines compile the RocksDB sources that Cargo.lock pins.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 120
     permissions:
       contents: read

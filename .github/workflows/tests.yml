@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       # Lints and the instruction counts in docs/internals/costs.tsv depend on the compiler.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests of faults create namespaces and mount file systems.
       options: --privileged --init
     timeout-minutes: 90

@@ -24,7 +24,7 @@ def release_binary(current: Path) -> Path:
         return current
     binary = cache_directory() / "releases" / commit / "ottla"
     if not binary.exists():
-        _build(commit, binary, current.parents[1] / "quick")
+        _build(commit, binary)
     return binary
 
 
@@ -34,17 +34,12 @@ def _release_commit() -> str:
     return _COMMIT
 
 
-def _build(commit: str, binary: Path, own_build: Path) -> None:
+def _build(commit: str, binary: Path) -> None:
     # A target directory of its own keeps the binary under test from being overwritten.
     source, target = binary.with_name("source"), binary.with_name("target")
     source.mkdir(parents=True, exist_ok=True)
     archive = subprocess.run(["git", "archive", commit], cwd=_ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-    # Most dependencies are the same, and take half the time of a build.
-    for name in ("deps", "build", ".fingerprint"):
-        if (own_build / name).is_dir():
-            ours = shutil.ignore_patterns("ottla*", "libottla*")
-            shutil.copytree(own_build / name, target / "quick" / name, ignore=ours, dirs_exist_ok=True)
     command = ["bash", "deploy/cargo.sh", "build", "--profile", "quick", "-p", "ottla"]
     subprocess.run(command, cwd=source, env={**os.environ, "CARGO_TARGET_DIR": str(target)}, check=True)
     (target / "quick/ottla").rename(binary)

@@ -184,7 +184,6 @@ impl DrivenBroker {
     }
 
     /// Starts a controlled shutdown, like [`crate::Broker::controlled_shutdown`].
-    #[must_use]
     pub fn controlled_shutdown(&self) -> BoxFuture<'static, ()> {
         let parts = Arc::clone(&self.parts);
         async move { parts.hand_over().await }.boxed()

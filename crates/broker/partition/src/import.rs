@@ -129,7 +129,7 @@ impl Partition {
                 // its log can only hold an earlier attempt. Any other log may have newer records, which are
                 // first saved as a stray.
                 let is_new_topic = self.metadata.policy.last_foreign_epoch == last_epoch;
-                let keep_from = Some(end).filter(|_| !is_new_topic);
+                let keep_from = (!is_new_topic).then_some(end);
                 let step = self.reset(env, now, Request::Import { start, keep_from });
                 if !matches!(step, Step::Apply { .. } | Step::Refused) {
                     return Err(CopyError::NotReset);

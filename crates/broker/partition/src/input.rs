@@ -78,7 +78,7 @@ pub struct Frame {
 }
 
 /// Buffers of one or more whole batches each.
-pub type FrameRecords = smallvec::SmallVec<[Bytes; 2]>;
+pub type FrameRecords = smallvec::SmallVec<Bytes, 2>;
 
 /// A replica's log as its recovery has left it.
 pub struct RecoveredLog {

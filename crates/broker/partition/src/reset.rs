@@ -153,7 +153,7 @@ impl Partition {
         let high_watermark = self.replica.high_watermark();
         let to = match change {
             Change::Truncate(to) | Change::Refetch(Some(to)) => Some(to),
-            Change::RestartAt(to) => Some(to).filter(|_| !self.log.is_detached()),
+            Change::RestartAt(to) => (!self.log.is_detached()).then_some(to),
             Change::Refetch(None) | Change::Quarantine => None,
         };
         if let Some(to) = to {

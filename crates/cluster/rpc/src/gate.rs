@@ -100,7 +100,6 @@ impl Gate {
     }
 
     /// Returns the admitted connections of a dedicated listener.
-    #[must_use]
     pub fn accept(self, listener: TcpListener) -> BoxStream<'static, Connection> {
         let security = Arc::clone(&self.security);
         let sockets = with_backoff(TcpIncoming::from(listener).with_nodelay(Some(true)));
@@ -115,7 +114,6 @@ impl Gate {
 
     /// Returns the admitted connections among `streams`, which have completed the listener's TLS
     /// handshake, if any, and come with the principal of their certificate.
-    #[must_use]
     pub fn accept_shared(
         self,
         streams: BoxStream<'static, (Stream, Principal)>,

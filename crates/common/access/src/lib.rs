@@ -7,6 +7,8 @@
 //! * Decisions equal those of Kafka's `StandardAuthorizer` (KIP-801).
 //! * Authorizing one operation allocates nothing and takes time logarithmic in the number of ACLs.
 
+use ottla_workspace_hack as _;
+
 mod acl;
 mod acls;
 mod authorizer;

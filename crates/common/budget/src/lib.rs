@@ -5,6 +5,8 @@
 //! rule and no I/O, for state machines and for state that is stored. [`Budget`] adds leases and
 //! waiting, for what a request or connection holds. `docs/reference/limits.md` lists the resources.
 
+use ottla_workspace_hack as _;
+
 mod background;
 mod budget;
 mod ledger;

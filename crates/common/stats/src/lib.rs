@@ -3,6 +3,8 @@
 //! `ottla-monitor` implements [`ClusterStats`]. This crate lets the console read the statistics
 //! without depending on the broker. Brokers exchange them as the messages of `proto/monitor.proto`.
 
+use ottla_workspace_hack as _;
+
 mod counters;
 mod diagnosis;
 mod lag;

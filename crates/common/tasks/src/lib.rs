@@ -7,6 +7,8 @@
 //! # Invariant
 //! No task fails unnoticed: either the process aborts, or the task is restarted and counted.
 
+use ottla_workspace_hack as _;
+
 mod backoff;
 mod failures;
 mod group;

@@ -6,6 +6,8 @@
 
 #![warn(missing_docs)]
 
+use ottla_workspace_hack as _;
+
 mod admin;
 mod causes;
 mod diagnosis;

@@ -12,6 +12,8 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use ottla_workspace_hack as _;
+
 mod api;
 mod bounds;
 mod client;

@@ -10,7 +10,7 @@
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tonic::Request;

@@ -190,7 +190,7 @@ impl NodeSecurity {
         };
         let listeners = &config.listeners;
         let is_single = config.quorum == QuorumConfig::SingleNode;
-        let controller = Some(&listeners.controller.0).filter(|_| !has_private_controller(config));
+        let controller = (!has_private_controller(config)).then_some(&listeners.controller.0);
         let inter_broker = listeners.inter_broker.as_ref().filter(|_| !is_single);
         for (name, client) in [
             (controller, &self.controller),

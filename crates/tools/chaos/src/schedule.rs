@@ -11,7 +11,7 @@ mod opening;
 use std::{fmt, time::Duration};
 
 use ottla_client::BrokerId;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom, seq::SliceRandom};
 
 pub(crate) use self::opening::Opening;
 use crate::fault::{Fault, Kind, Loss, Round, Scope, Target};

@@ -132,13 +132,13 @@ fn dump_files(arguments: &DumpLogArguments, out: &mut dyn Write) -> Outcome {
             Err(failure) if failure.exit == Exit::Usage => {
                 skipped += 1;
                 dump.out.flush()?;
-                failure.report();
+                failure.print();
             }
             Err(failure) => {
                 missing += usize::from(failure.exit == Exit::NotFound);
                 damaged += 1;
                 dump.out.flush()?;
-                failure.report();
+                failure.print();
             }
         }
     }

@@ -82,15 +82,20 @@ impl Failure {
         self
     }
 
-    /// Prints the message and hint to standard error, and returns the exit code.
+    /// Prints the failure, and returns its exit code.
     pub(crate) fn report(&self) -> ExitCode {
+        self.print();
+        ExitCode::from(self.exit.code())
+    }
+
+    /// Prints the message and hint to standard error.
+    pub(crate) fn print(&self) {
         if !self.message.is_empty() {
             eprintln!("ottla: {}", self.message);
         }
         if let Some(hint) = &self.hint {
             eprintln!("  {hint}");
         }
-        ExitCode::from(self.exit.code())
     }
 }
 

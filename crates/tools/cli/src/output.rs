@@ -157,7 +157,7 @@ impl Report {
             Exit::Failed
         };
         for failure in &failures {
-            failure.report();
+            failure.print();
         }
         Err(Failure { exit, ..last })
     }

@@ -68,7 +68,6 @@ pub enum Command {
 pub(crate) const WORKERS: usize = 2;
 
 /// Runs `command`, which was built from `matches`.
-#[must_use]
 pub fn run(
     command: Command,
     matches: &clap::ArgMatches,

@@ -12,6 +12,8 @@
 //!
 //! Start with [`mod@format`], then [`History`], then the list of rules in `rules.rs`.
 
+use ottla_workspace_hack as _;
+
 mod evidence;
 mod finding;
 pub mod format;

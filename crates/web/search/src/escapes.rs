@@ -38,7 +38,7 @@ fn escape(data: &[u8]) -> Option<(char, usize)> {
         b'r' => '\r',
         b't' => '\t',
         _ => {
-            let units = data.chunks_exact(6).map_while(|unit| {
+            let units = data.as_chunks::<6>().0.iter().map_while(|unit| {
                 let digits = str::from_utf8(unit.strip_prefix(b"\\u")?).ok()?;
                 u16::from_str_radix(digits, 16).ok()
             });

@@ -165,11 +165,11 @@ impl World {
     fn forget_outdated(&mut self, next: &mut State) {
         let record = self.controllers.facts(next.controller);
         let current = (record.leader_epoch, record.partition_epoch);
-        for at in 0..BROKERS.len() {
-            let proposal = self.nodes.facts(next.nodes[at]).proposal;
+        for node in &mut next.nodes {
+            let proposal = self.nodes.facts(*node).proposal;
             if proposal.is_some_and(|version| version != current) {
-                let done = self.step(Step::Forget, next.nodes[at], 0);
-                next.nodes[at] = done.expect("dropping a proposal cannot fail").0;
+                let done = self.step(Step::Forget, *node, 0);
+                *node = done.expect("dropping a proposal cannot fail").0;
             }
         }
     }

@@ -79,7 +79,7 @@ impl Router {
     }
 
     /// Returns an empty list for each shard group, with capacity for an even share of `items`.
-    pub(crate) fn lists_by_group<T>(&self, items: usize) -> SmallVec<[Vec<T>; 4]> {
+    pub(crate) fn lists_by_group<T>(&self, items: usize) -> SmallVec<Vec<T>, 4> {
         let share = items.div_ceil(self.groups.len());
         self.groups
             .iter()

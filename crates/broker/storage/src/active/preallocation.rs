@@ -23,7 +23,9 @@ impl Preallocation {
         let budget = state.files.space(&state.path).ok()?.usable_bytes / FREE_SPACE_DIVISOR;
         let before = state.preallocated_bytes.fetch_add(bytes, Relaxed);
         let state = Arc::clone(state);
-        Some(Preallocation { state, bytes }).filter(|_| before + bytes <= budget)
+        // Dropping it returns the bytes if they exceed the budget.
+        let charge = Preallocation { state, bytes };
+        (before + bytes <= budget).then_some(charge)
     }
 }
 

@@ -306,7 +306,7 @@ mod tests {
             leader_epoch: 4,
             first_offset: Offset::saturating(8),
             end_offset: Offset::saturating(9),
-            batches: smallvec::smallvec![Bytes::from_static(b"batch")],
+            batches: [Bytes::from_static(b"batch")].into(),
             bytes: 5,
         };
         let entries = [NewEntry::Batches(&entry), NewEntry::Invalidation(id)];

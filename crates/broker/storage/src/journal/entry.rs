@@ -28,7 +28,7 @@ pub(crate) struct JournalEntry {
     pub(crate) first_offset: Offset,
     /// The offset after the last batch.
     pub(crate) end_offset: Offset,
-    pub(crate) batches: SmallVec<[Bytes; 4]>,
+    pub(crate) batches: SmallVec<Bytes, 4>,
     pub(crate) bytes: usize,
 }
 

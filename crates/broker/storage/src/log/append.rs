@@ -220,7 +220,7 @@ impl Log {
             self.dir.path().display()
         );
         let slices = prepared.iter().map(|batch| IoSlice::new(&batch.bytes));
-        let mut slices: SmallVec<[_; 8]> = slices.collect();
+        let mut slices: SmallVec<_, 8> = slices.collect();
         let active = self.segments.active_mut();
         if self.config.preallocate && active.end().position == 0 {
             active.allocate(self.config.segment_bytes_max());

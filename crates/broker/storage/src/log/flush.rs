@@ -123,7 +123,7 @@ impl FlushJob {
         let is_written = matches!(result, Ok(true));
         let synced_end = match self.active {
             Some(_) => Some(self.up_to),
-            None => Some(self.sealed_end).filter(|_| !self.sealed.is_empty()),
+            None => (!self.sealed.is_empty()).then_some(self.sealed_end),
         };
         FlushDone {
             synced_end,

@@ -86,16 +86,13 @@ fn murmur2(data: &[u8]) -> i32 {
     const R: u32 = 24;
     let length = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let mut hash = SEED ^ length;
-    let mut words = data.chunks_exact(4);
-    for word in &mut words {
-        let mut k = word
-            .first_chunk::<4>()
-            .map_or(0, |bytes| u32::from_le_bytes(*bytes));
+    let (words, rest) = data.as_chunks();
+    for word in words {
+        let mut k = u32::from_le_bytes(*word);
         k = k.wrapping_mul(M);
         k ^= k >> R;
         hash = hash.wrapping_mul(M) ^ k.wrapping_mul(M);
     }
-    let rest = words.remainder();
     if !rest.is_empty() {
         for (index, byte) in rest.iter().enumerate() {
             hash ^= u32::from(*byte) << (8 * index);

@@ -7,7 +7,7 @@ use ottla_client::{
     Acks, ClientConfig, Codec, DeliveryError, ErrorCode, Producer, ProducerConfig, ProducerRecord,
     SendError,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 fn config(cluster: &FakeCluster) -> ProducerConfig {
     let mut client = ClientConfig::new(cluster.bootstrap());

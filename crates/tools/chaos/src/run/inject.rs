@@ -204,7 +204,7 @@ impl Injection<'_> {
         let mut pairs = self.faults.windows(2);
         let precedes_application =
             pairs.any(|pair| std::ptr::eq(&pair[0], fault) && pair[1].target.is_application());
-        let turn = Some(turn).filter(|_| !precedes_application);
+        let turn = (!precedes_application).then_some(turn);
         let mut seen = Seen::default();
         if begun.is_ok() {
             let [is_probed, is_due, is_over] = std::array::from_fn(|_| CancellationToken::new());

@@ -73,9 +73,8 @@ impl Broker {
 
     fn requests(&self) -> Vec<Request> {
         if let Some(request) = self.unfinished() {
-            return Vec::from_iter(
-                Some(request).filter(|_| self.host.replica.follower().is_some()),
-            );
+            let is_follower = self.host.replica.follower().is_some();
+            return Vec::from_iter(is_follower.then_some(request));
         }
         let start = Offset::ZERO;
         let mut all = vec![Request::MissedTombstones];

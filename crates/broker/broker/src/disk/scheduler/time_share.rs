@@ -40,10 +40,9 @@ impl TimeShare {
     pub(super) fn charge(&self, begun: u64, now: u64) {
         if self.is_limited(now) {
             let cost = PARTS * now.saturating_sub(begun);
-            let spend = |until: u64| Some((until.max(begun) + cost).min(now + PAUSE_MICROS_MAX));
-            let _ = self
-                .spent_until
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);
+            let spend = |until: u64| (until.max(begun) + cost).min(now + PAUSE_MICROS_MAX);
+            self.spent_until
+                .update(Ordering::Relaxed, Ordering::Relaxed, spend);
         }
     }
 

@@ -1,6 +1,6 @@
 //! What a generated run is like: its application, what is broken, and which evidence is hidden.
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {

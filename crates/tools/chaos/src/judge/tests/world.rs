@@ -8,7 +8,7 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ottla_client::{BrokerId, TopicPartition};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 pub(super) use self::writes::{Batch, Output};
 use super::plan::{Flaw, Obstacle, Plan, Producer};

@@ -1,7 +1,7 @@
 //! The producers and the brokers of a generated run: attempts, retries, and what the logs store.
 
 use ottla_client::{BrokerId, ErrorCode};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Flaw, Input, Obstacle, PARTITIONS, Producer, World};
 use crate::{
