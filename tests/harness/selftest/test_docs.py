@@ -42,7 +42,8 @@ def test_every_cited_guarantee_has_a_section_that_names_its_check() -> None:
 
 
 def test_nothing_cites_a_numbered_code() -> None:
-    assert sorted(_cited(r"(?<!curve:)\b(?:MU|[B-Z])-\d+\b")) == []
+    nist_curve = r"P-(?:256|384|521)\b"
+    assert sorted(_cited(rf"\b(?!{nist_curve})(?:MU|[B-Z])-\d+\b")) == []
 
 
 def test_every_path_of_the_repository_in_a_page_is_a_link() -> None:

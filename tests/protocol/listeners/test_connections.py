@@ -2,7 +2,7 @@
 
 import socket
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 
@@ -20,8 +20,15 @@ StartCluster = Callable[..., OttlaProcesses]
 def test_client_connection_limits_do_not_stop_replication(start_cluster: StartCluster, limit: str) -> None:
     cluster = start_cluster(only={1: {limit: "1"}})
     with ExitStack() as stack:
-        client = stack.enter_context(Client(cluster.address(1)))
-        assert client.served()
+
+        def admitted() -> Client | None:
+            candidate = stack.enter_context(Client(cluster.address(1)))
+            with suppress(ConnectionError):
+                return candidate if candidate.served() else None
+            return None
+
+        # The other brokers are connecting just now, and each holds the only slot until its first bytes have arrived.
+        client = until("the only slot", 10, admitted)
         for _ in range(60):
             stack.enter_context(Client(cluster.address(1))).send("ApiVersions", 0)
             stack.enter_context(socket.create_connection(cluster.address(1)))
