@@ -109,8 +109,7 @@ fn escape_layout(text: &str) -> String {
 /// takes up to six bytes.
 pub(crate) fn shorten(text: &mut String, bytes_max: usize) -> usize {
     if text.len() > bytes_max {
-        let mut ends = (0..=bytes_max - "…".len()).rev();
-        text.truncate(ends.find(|end| text.is_char_boundary(*end)).unwrap_or(0));
+        text.truncate(text.floor_char_boundary(bytes_max - "…".len()));
         text.push('…');
     }
     text.shrink_to_fit();

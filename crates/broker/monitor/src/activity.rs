@@ -140,11 +140,10 @@ impl ActivityLog {
 
     /// Returns the current time on the clock of all records.
     pub fn now(&self) -> MonotonicMs {
-        #[cfg(not(test))]
-        let instant = Instant::now();
-        #[cfg(test)]
-        let instant = self.instant();
-        self.time(instant)
+        self.time(cfg_select! {
+            test => self.instant(),
+            _ => Instant::now(),
+        })
     }
 
     pub fn usage(&self) -> Usage {

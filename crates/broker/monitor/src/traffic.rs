@@ -6,7 +6,7 @@ use ottla_stats::{Rates, ThroughputSample};
 use ottla_types::BrokerId;
 
 /// The time constant of a meter's average. A younger meter has the plain mean of its rates.
-const AVERAGE_TIME: Duration = Duration::from_secs(15 * 60);
+const AVERAGE_TIME: Duration = Duration::from_mins(15);
 /// How long throughput samples are kept.
 const HISTORY_MS: i64 = 15 * 60 * 1000;
 /// A throughput sample is included in the totals only once it is this old. By then every broker

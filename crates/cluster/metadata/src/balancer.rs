@@ -44,7 +44,7 @@ const REMOVAL_WAIT: Duration = Duration::from_secs(5);
 /// The maximum number of load balancing moves of one partition in [`MOVE_WINDOW`], counted
 /// separately for replica moves and leader changes.
 const LOAD_BALANCING_MOVES_MAX: usize = 4;
-const MOVE_WINDOW: Duration = Duration::from_secs(24 * 3600);
+const MOVE_WINDOW: Duration = Duration::from_hours(24);
 
 /// How long the balancer remembers the size of a moved partition. The old replicas may report their
 /// deletion before the new replicas report their size, so that the partition would look empty.

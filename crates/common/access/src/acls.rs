@@ -132,10 +132,7 @@ fn next_prefix<'a>(prefixes: &'a ByName, name: &mut &str) -> Option<&'a ByPrinci
         let pairs = key.bytes().zip(name.bytes());
         let common = pairs.take_while(|(a, b)| a == b).count();
         let is_prefix = common == key.len();
-        let mut end = common.saturating_sub(usize::from(is_prefix));
-        while !name.is_char_boundary(end) {
-            end -= 1;
-        }
+        let end = name.floor_char_boundary(common.saturating_sub(usize::from(is_prefix)));
         *name = &name[..end];
         if is_prefix {
             return Some(pattern);

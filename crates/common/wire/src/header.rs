@@ -151,10 +151,7 @@ fn take_client_id<'a>(frame: &mut &'a [u8]) -> Result<Option<&'a [u8]>, FormatEr
 
 fn client_id(bytes: &[u8]) -> Result<String, HeaderError> {
     let text = std::str::from_utf8(bytes).map_err(|_| HeaderError::Malformed)?;
-    let mut end = text.len().min(CLIENT_ID_BYTES_MAX);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = text.floor_char_boundary(CLIENT_ID_BYTES_MAX);
     Ok(text.get(..end).unwrap_or_default().to_owned())
 }
 

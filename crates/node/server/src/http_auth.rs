@@ -33,7 +33,7 @@ use crate::{
     sessions::{HttpLogin, Sessions},
 };
 
-const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 /// The time for which a verified `Authorization` header needs no new password hash.
 const HEADER_LIFETIME: Duration = Duration::from_secs(60);
 

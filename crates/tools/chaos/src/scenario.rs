@@ -14,7 +14,7 @@ use crate::fault::{Action, Cue, Fault, Kind, Round, STUTTER_PERIOD, Target};
 /// The default time without faults before a round, if no `wait` line precedes it.
 const WAIT: Duration = Duration::from_secs(2);
 /// The longest duration of a run, and of anything in it.
-pub const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const DURATION_MAX: Duration = Duration::from_hours(24);
 const SYNTAX: &str = "expected `FAULT TARGET for DURATION`, such as `kill leader for 5s`";
 
 /// Parses a scenario into its rounds, each with its line number. An error starts with `line N`.

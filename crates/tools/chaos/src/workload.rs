@@ -38,7 +38,7 @@ use crate::{
 
 const PARTITIONS: u32 = 3;
 /// The longest run at full speed, which writes about 200,000 records.
-const FULL_SPEED_MAX: Duration = Duration::from_secs(15 * 60);
+const FULL_SPEED_MAX: Duration = Duration::from_mins(15);
 /// The time that clients get to catch up on a healthy cluster (guarantee `recovery-after-faults`).
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 /// Overrides for nodes that serve only this workload, so that a short run compacts and rebalances.

@@ -11,7 +11,7 @@ use crate::{BrokerFlag, BrokerRecord, DiskFault, Image, PartitionRecord};
 /// How long the balancer waits before it copies a partition again to a broker whose disk was full
 /// or failed during the last attempt. The wait doubles with each failure.
 const BACKOFF_MIN: Duration = Duration::from_secs(60);
-const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3600);
+const BACKOFF_MAX: Duration = Duration::from_hours(24);
 
 type Replica = (PartitionId, BrokerId);
 

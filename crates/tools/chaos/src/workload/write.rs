@@ -12,7 +12,7 @@ use crate::error::{Context, Result};
 
 /// The delivery timeout is longer than any fault, because after a timeout the client would resend
 /// in a new producer epoch, and could write duplicates.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(48 * 3600);
+const DELIVERY_TIMEOUT: Duration = Duration::from_hours(48);
 const RECORDS_PER_TICK: usize = 3;
 
 /// Produces until the workload stops, then waits for all outstanding sends.

@@ -468,8 +468,7 @@ impl World {
 pub(crate) fn show(value: &impl std::fmt::Debug) -> String {
     let mut line = format!("{value:?}");
     if line.len() > 400 {
-        let cut = (0..=400).rev().find(|at| line.is_char_boundary(*at));
-        line.truncate(cut.unwrap_or(0));
+        line.truncate(line.floor_char_boundary(400));
         line.push('…');
     }
     line
