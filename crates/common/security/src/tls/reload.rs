@@ -115,8 +115,8 @@ impl<T: Send + Sync + 'static> Reloading<T> {
 
     fn reload(&self, check: &mut Check) {
         check.time = Instant::now();
-        let fingerprint = fingerprint(&check.properties);
-        let has_changed = std::mem::replace(&mut check.fingerprint, fingerprint) != fingerprint;
+        let before = fingerprint(&check.properties);
+        let has_changed = std::mem::replace(&mut check.fingerprint, before) != before;
         if !has_changed && self.rejection.load().is_none() {
             return;
         }
@@ -129,14 +129,21 @@ impl<T: Send + Sync + 'static> Reloading<T> {
             built.is_ok() && settings == check.built_from && self.current.load().is_some();
         let trial = check.trial.as_ref().filter(|_| replaces_files);
         let tried = trial.map_or(Ok(()), |trial| trial.check(&check.properties));
+        let next_trial = match (&check.trial, &tried, &built) {
+            (Some(trial), Ok(()), Ok(_)) => Some(trial.with_stores(&check.properties)),
+            _ => None,
+        };
+        // Each of these steps has read the files. If they have changed in between, the test says
+        // nothing about what was built, and the next check repeats both.
+        if trial.is_some() && fingerprint(&check.properties) != before {
+            return;
+        }
         let loaded = tried.and(built);
         self.rejection
             .store(loaded.as_ref().err().cloned().map(Arc::new));
         match loaded {
             Ok(value) => {
-                if let Some(trial) = &mut check.trial {
-                    trial.adopt(&check.properties);
-                }
+                check.trial = next_trial;
                 self.current.store(Some(Arc::new(value)));
                 check.built_from = settings;
                 tracing::info!(listener, "reloaded tls stores");
@@ -191,4 +198,36 @@ fn fingerprint(properties: &Properties) -> u64 {
         }
     }
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_store_that_changes_during_its_test_is_not_used() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("store.pem");
+        fs::write(&path, "first").unwrap();
+        let properties = Properties::from_iter([("ssl.keystore.location", path.to_str().unwrap())]);
+        let store = path.clone();
+        let build = move |_: &Properties| {
+            let content = fs::read_to_string(&store).unwrap();
+            if content == "untested" {
+                fs::write(&store, "last").unwrap();
+            }
+            Ok(content)
+        };
+        let stores = Reloading::new(&properties, Box::new(build)).unwrap();
+        stores
+            .try_stores_first(SecurityProtocol::Ssl, "localhost")
+            .await;
+        fs::write(&path, "untested").unwrap();
+        for expected in ["first", "last"] {
+            stores.reload(&mut *stores.last_check.lock().await);
+            assert_eq!(*stores.current().unwrap(), expected);
+        }
+    }
 }

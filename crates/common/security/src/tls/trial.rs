@@ -48,9 +48,9 @@ impl Trial {
         }
     }
 
-    /// Notes that these stores are in use from now on.
-    pub(crate) fn adopt(&mut self, properties: &Properties) {
-        self.in_use = Node::load(properties, self.protocol).ok();
+    /// Returns the test for the time after these stores have come into use.
+    pub(crate) fn with_stores(&self, properties: &Properties) -> Trial {
+        Trial::new(properties, self.protocol, &self.host)
     }
 
     /// Checks changed store files. A certificate from a new CA is accepted if the truststore gains
