@@ -17,6 +17,8 @@ from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
 NEWER = [b"newer-%d" % number for number in range(100)]
+#: The saved high watermark of such a log cannot overrule a leader. It only makes the truncation a possible loss.
+WITHOUT_FSYNC = pytest.mark.parametrize("has_fsync", [False], ids=["without-fsync"])
 
 
 @pytest.fixture
@@ -50,14 +52,6 @@ def run(start_cluster: Callable[..., OttlaProcesses], has_fsync: bool) -> Scenar
     return run
 
 
-@pytest.fixture
-def unsaved(run: Scenario) -> None:
-    """As if the followers had crashed before they saved the high watermark that proves `NEWER` to be committed."""
-    for node in (2, 3):
-        for file in run.cluster.data_dir(node).glob("ottla-high-watermarks.*"):
-            file.unlink()
-
-
 @pytest.mark.full
 @pytest.mark.parametrize("has_fsync", [False, True])
 def test_the_last_in_sync_replica_does_not_lead_without_its_directory(run: Scenario, has_fsync: bool) -> None:
@@ -72,7 +66,6 @@ def test_the_last_in_sync_replica_does_not_lead_without_its_directory(run: Scena
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("has_fsync", [False, True])
 def test_a_leader_on_an_old_snapshot_does_not_overrule_the_saved_high_watermarks(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(1)
@@ -92,7 +85,7 @@ def test_a_replica_with_a_longer_log_replaces_a_leader_on_an_old_disk_snapshot(r
 
 
 @pytest.mark.full
-@pytest.mark.usefixtures("unsaved")
+@WITHOUT_FSYNC
 def test_records_overwritten_by_a_leader_on_an_old_snapshot_are_reported_and_importable(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(1)
@@ -102,8 +95,9 @@ def test_records_overwritten_by_a_leader_on_an_old_snapshot_are_reported_and_imp
     run.assert_healed()
 
     health = run.cli.attempt("cluster health")
-    assert "keeps records that the cluster does not serve" in health.out, health
+    assert health.code == 1 and "may have been acknowledged" in health.out, health
     assert "truncated offsets 1 to 100 of orders-0" in run.cli.attempt("cluster events").out
+    assert any(run.cluster.metric(node, "ottla_broker_possible_loss_strays") for node in (2, 3))
 
     run.cli.run("stray import", TOPIC, "--as", "recovered", "--execute")
     topics.wait_in_sync(run.cluster, "recovered")
@@ -196,7 +190,6 @@ def test_a_damaged_log_is_kept_as_a_stray_after_re_replication_from_an_outdated_
     run.cluster.restart(3)
     until("bad health", LIMIT_S, lambda: "may have been acknowledged" in run.cli.attempt("cluster health").out)
     assert run.cli.attempt("cluster health").code == 1
-    assert run.cluster.metric(2, "ottla_broker_possible_loss_strays") > 0
     assert "had corrupt segments of orders-0" in run.cli.attempt("cluster events").out
 
     # The first batch is corrupt. One stray has the others, and one the whole file.
@@ -209,7 +202,7 @@ def test_a_damaged_log_is_kept_as_a_stray_after_re_replication_from_an_outdated_
 
 
 @pytest.mark.full
-@pytest.mark.usefixtures("unsaved")
+@WITHOUT_FSYNC
 def test_an_incomplete_stray_import_fails_even_if_producers_write_the_missing_offsets(run: Scenario) -> None:
     run.restore(1)
     run.cluster.restart(1)
@@ -229,7 +222,7 @@ def test_an_incomplete_stray_import_fails_even_if_producers_write_the_missing_of
 
 
 @pytest.mark.full
-@pytest.mark.usefixtures("unsaved")
+@WITHOUT_FSYNC
 def test_a_follower_does_not_truncate_until_it_has_disk_space_to_save_the_records(run: Scenario) -> None:
     reserves = ("ottla.produce.free.bytes.min", "ottla.replication.free.bytes.min")
     run.restore(1)

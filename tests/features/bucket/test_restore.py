@@ -127,7 +127,7 @@ def test_a_read_only_restore_does_not_write_to_the_bucket(rig: Rig, proxy: Store
     before = rig.store.digests()
     proxy.requests.clear()
     restored = rig.start(rig.restoring() | {"ottla.restore.mode": None})
-    assert "is a read-only restore or a clone, and makes no backup" in restored.health()
+    assert "a read-only restore or a clone makes none" in restored.health()
     _check(restored, written, more=2000)
     _check(restored, written)
     restored.cli.run(f"topic delete-records {next(iter(written)).topic} --all --yes")
