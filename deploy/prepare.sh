@@ -92,5 +92,5 @@ prepare_build() {
         return 1
     fi
     # RocksDB is C++, and bindgen loads libclang.
-    install_packages build-essential libclang-dev pkg-config "$@" && prepare_rocksdb
+    install_packages build-essential libclang-dev "$@" && prepare_rocksdb
 }
