@@ -50,8 +50,10 @@ bench *ARGUMENTS:
     {{ cargo }} build --release --package ottla
     tests/python.sh -m bench {{ ARGUMENTS }}
 
-# Compares hot-path instruction counts with docs/internals/costs.tsv; --write updates that file.
+# Compares the hot paths' instruction counts in both cargo profiles with their tables; --write updates the tables.
 costs *ARGUMENTS:
+    # Not incrementally, because that inlines less.
+    bash -c '. deploy/prepare.sh && prepare_build && cargo run --profile quick --package ottla-costs -- count docs/internals/costs-quick.tsv {{ ARGUMENTS }}'
     {{ cargo }} run --release --package ottla-costs -- count {{ ARGUMENTS }}
 
 # Checks a recorded history for lost, duplicated or reordered records (docs/internals/verifier.md).

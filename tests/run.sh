@@ -87,12 +87,11 @@ step_build() {
 }
 
 step_costs() {
-    local options=()
-    # That profile does not optimize the coordinators.
-    [ "$OTTLA_CARGO_PROFILE" != quick ] || options=(--skip heartbeat)
-    "$built/ottla-costs" count "${options[@]}" && return
-    echo "error: instruction counts differ from docs/internals/costs.tsv. Commits since it was written:"
-    git log --oneline "$(git log -1 --format=%H -- docs/internals/costs.tsv)..HEAD" -- crates
+    local table=docs/internals/costs.tsv
+    [ "$OTTLA_CARGO_PROFILE" != quick ] || table=docs/internals/costs-quick.tsv
+    "$built/ottla-costs" count "$table" && return
+    echo "error: instruction counts differ from $table. Commits since it was written:"
+    git log --oneline "$(git log -1 --format=%H -- "$table")..HEAD" -- crates
     return 1
 }
 

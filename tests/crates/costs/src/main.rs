@@ -1,7 +1,8 @@
 //! Measures hot paths in instructions, which unlike time does not depend on machine load.
 //!
 //! `count` runs each path under callgrind for N and 2N iterations; the difference excludes the
-//! setup cost. The baseline is `docs/internals/costs.tsv`.
+//! setup cost. The baseline is `docs/internals/costs.tsv`, and `costs-quick.tsv` for the cargo
+//! profile `quick`.
 
 mod callgrind;
 mod paths;
@@ -32,9 +33,6 @@ enum Command {
         /// Update the baseline instead of comparing.
         #[arg(long)]
         write: bool,
-        /// Do not count this path, for example because the build did not optimize it.
-        #[arg(long, conflicts_with = "write")]
-        skip: Option<String>,
     },
     /// Run one path, for profiling with callgrind or perf.
     Run {
@@ -47,7 +45,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let done = match Arguments::parse().command {
-        Command::Count { table, write, skip } => count(&table, write, skip.as_deref()),
+        Command::Count { table, write } => count(&table, write),
         Command::Run { path, times } => run(&path, times),
     };
     match done {
@@ -72,9 +70,9 @@ fn run(name: &str, times: u64) -> Result<()> {
     Ok(())
 }
 
-fn count(file: &std::path::Path, write: bool, skip: Option<&str>) -> Result<()> {
+fn count(file: &std::path::Path, write: bool) -> Result<()> {
     let mut counted = Table::default();
-    for path in PATHS.iter().filter(|path| Some(path.name) != skip) {
+    for path in PATHS {
         let instructions = callgrind::count(path.name)?;
         println!("{:<18} {instructions:>9}  {}", path.name, path.description);
         counted.set(path.name, instructions);
@@ -82,18 +80,13 @@ fn count(file: &std::path::Path, write: bool, skip: Option<&str>) -> Result<()> 
     if write {
         return counted.write(file);
     }
-    let mut known = Table::read(file)?;
-    if let Some(path) = skip {
-        println!("!! SKIPPED the instruction count of {path}");
-        known.remove(path);
-    }
-    let changes = known.changes(&counted);
+    let changes = Table::read(file)?.changes(&counted);
     for change in &changes {
         println!("{change}");
     }
     ensure!(
         changes.is_empty(),
-        "{} paths differ from {}; if that is intended, run: ottla-costs count --write",
+        "{} paths differ from {}; if that is intended, run: just costs --write",
         changes.len(),
         file.display()
     );

@@ -17,10 +17,6 @@ impl Table {
         self.costs.insert(path.to_owned(), instructions);
     }
 
-    pub(crate) fn remove(&mut self, path: &str) {
-        self.costs.remove(path);
-    }
-
     pub(crate) fn read(file: &Path) -> Result<Table> {
         let text = fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
         Table::parse(&text).with_context(|| format!("{} is not a valid cost table", file.display()))
