@@ -114,10 +114,10 @@ def _check_exit_reason(world: World, cluster: OttlaProcesses, victim: int) -> No
         world.step(f"node {victim} is still running")
         return
     code = cluster.wait_for_exit(victim, 1)
-    reasons = [line for line in cluster.log_tail(victim, 40).splitlines() if "ERROR" in line and "space" in line]
+    reason = cluster.log_tail(victim, 1)
     world.measure("the node with the full metadata directory", f"exited with code {code}")
     world.check(code == _FATAL, "durable-metadata", f"the node exited with code {code}")
-    world.check(bool(reasons), "durable-metadata", "its log does not name the full disk")
+    world.check("No space left" in reason, "durable-metadata", f"its last line does not name the full disk: {reason}")
 
 
 def _many_topics(world: World, cluster: OttlaProcesses) -> None:

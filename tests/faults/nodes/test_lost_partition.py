@@ -31,7 +31,9 @@ def test_deleting_a_partition_directory_takes_only_that_replica_offline(world: W
         lost, victim = next(iter(leaders(client, TOPIC).items()))
         directory = next(cluster.data_dir(victim).rglob(f"{TOPIC}-{lost}"))
         began = time.monotonic()
-        shutil.rmtree(directory)
+        # A segment roll can add a file while the others are being deleted.
+        while directory.exists():
+            shutil.rmtree(directory, ignore_errors=True)
         world.confirm_fault(f"deleted {directory.name} on node {victim}, the leader of partition {lost}")
 
         def given_up() -> bool:
