@@ -141,6 +141,7 @@ impl Partition {
                 | CopyError::NotOpen
                 | CopyError::NotReplaceable
                 | CopyError::AlreadyInService
+                | CopyError::ReplicaAway(_)
                 | CopyError::NotReset,
             ) => return self.replica.back_off(now.at, BACK_OFF_MS),
         }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_records::BatchHeader;
 use ottla_replication::reset::{Request, Step};
 use ottla_storage::{AppendError, CleanerMarks};
-use ottla_types::{LeaderEpoch, Offset, WallClockMs};
+use ottla_types::{BrokerId, LeaderEpoch, Offset, WallClockMs};
 
 use crate::{
     Now, Partition,
@@ -67,6 +67,11 @@ pub enum CopyError {
     /// 13).
     #[error("the log has missed expired tombstones or markers")]
     MissedTombstones,
+    /// The batches are compacted, and a replica may have an earlier version of them (ADR 60).
+    #[error(
+        "the source has compacted these records, so their copy waits until the replica on broker {0} is back or has been replaced"
+    )]
+    ReplicaAway(BrokerId),
     /// The log start offset could not be saved.
     #[error(transparent)]
     Checkpoint(ottla_storage::LogError),
@@ -190,10 +195,19 @@ impl Partition {
     fn on_pulled(&mut self, env: &dyn Env, now: Now, pulled: &Pulled) -> Result<Offset, CopyError> {
         let from = self.replica.offsets().log_end_offset;
         let epoch = self.replica.leader_epoch().unwrap_or_default();
-        let leads = self.replica.leader().is_some()
-            && self.metadata.policy.appender == Appender::ExtendingImporter;
-        if !leads || (pulled.from, pulled.leader_epoch) != (from, epoch) {
+        let is_wanted = self.metadata.policy.appender == Appender::ExtendingImporter
+            && (pulled.from, pulled.leader_epoch) == (from, epoch);
+        let Some(leader) = self.replica.leader().filter(|_| is_wanted) else {
             return Ok(from);
+        };
+        // An earlier leader may have sent a replica these batches before the source compacted them.
+        // They keep their offsets and epochs, so the replica truncates them only while they are beyond
+        // this log's end. Otherwise it could keep a value whose tombstone is gone (guarantee
+        // `deleted-keys-stay-deleted`).
+        if pulled.touched > from
+            && let Some(broker) = leader.unreported_replica()
+        {
+            return Err(CopyError::ReplicaAway(broker));
         }
         if self.disk().is_stalled() {
             return Err(CopyError::DiskStalled);

@@ -170,6 +170,17 @@ impl Leader {
         followers.all(|member| stored(member) >= self.offsets.log_end_offset)
     }
 
+    /// Returns a replica that has not reported in this leader epoch. It may have uncommitted records
+    /// of an earlier leader, which this log lacks.
+    pub fn unreported_replica(&self) -> Option<BrokerId> {
+        let has_reported = |broker: &BrokerId| {
+            let follower = self.followers.get(broker);
+            *broker == self.local || follower.is_some_and(|follower| follower.stored.is_some())
+        };
+        let mut replicas = self.replicas.iter().copied();
+        replicas.find(|broker| !has_reported(broker))
+    }
+
     pub fn registered(&self, broker: BrokerId) -> Option<Registered> {
         self.registered.get(&broker).copied()
     }

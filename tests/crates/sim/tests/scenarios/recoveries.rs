@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_broker::{CopyError, Import, Pulled};
 use ottla_coordinator::{
     partition_for_group,
     share::{SyncItem, SyncResult, SyncShareState},
@@ -14,6 +15,7 @@ use ottla_metadata::{
     Command, ConfigResource, MirrorChange, MirrorCommand, MirrorState, Outcome, PromotionMode,
 };
 use ottla_mutants::Mutant;
+use ottla_records::{BatchBuilder, BatchHeader, OpenBatch, stamp};
 use ottla_sim::{Cluster, Feature, MS, OUTPUT_TOPIC, Recovery, SECOND, Scenario};
 use ottla_storage::Files as _;
 use ottla_types::{BrokerId, Offset, PartitionId, PartitionIndex};
@@ -144,6 +146,74 @@ fn place_coordinator(cluster: &mut Cluster, replicas: &[i32]) -> PartitionId {
     cluster.reassign(log, replicas);
     cluster.run_for(SECOND);
     log
+}
+
+/// Appends a batch on the leader as its mirror does, and returns the log end offset.
+fn pull(cluster: &mut Cluster, id: PartitionId, batch: &[u8]) -> Result<Offset, CopyError> {
+    let leader = cluster.wait_for_leader(id);
+    let header = BatchHeader::parse(batch).unwrap();
+    let was_compacted = header.record_count <= header.last_offset_delta;
+    let pulled = Pulled {
+        leader_epoch: cluster.record(id).leader_epoch(),
+        from: header.first_offset(),
+        batches: batch.to_vec().into(),
+        batch_count: 1,
+        records: 1,
+        touched: match was_compacted {
+            true => header.next_offset(),
+            false => Offset::ZERO,
+        },
+    };
+    let broker = cluster.broker(leader);
+    cluster.wait(broker.import(id, Import::Pulled(Box::new(pulled))))
+}
+
+#[test]
+fn an_absent_replica_of_a_mirror_keeps_no_value_that_the_source_has_deleted_meanwhile() {
+    const DELETED: &[u8] = b"a value whose tombstone expires";
+    Scenario::default().run_on_standby(|cluster| {
+        let id = partition_beyond_its_cut(cluster);
+        cluster.elect(id, 1);
+        cluster.wait_in_sync(id);
+        let mut builder = BatchBuilder::new(0);
+        builder.push(0, Some(b"deleted"), Some(DELETED), &[]);
+        builder.push(0, Some(b"kept"), Some(b"value"), &[]);
+        let mut original = builder.build();
+        let from = cluster.replica(1, id).log_end_offset;
+        stamp(&mut original, from, cluster.record(id).leader_epoch());
+
+        // Broker 3 gets the batch, but the next leader does not.
+        cluster.cut_link(1, 2);
+        let end = pull(cluster, id, &original).unwrap();
+        cluster.wait_until("the copy on broker 3", |cluster| {
+            cluster.replica(3, id).flushed_offset == end
+        });
+        cluster.kill(3);
+        cluster.kill(1);
+        cluster.wait_until("the election", |cluster| cluster.leader(id) == Some(2));
+        cluster.run_for(SECOND);
+        cluster.repair_network();
+        assert_eq!(cluster.replica(2, id).log_end_offset, from);
+
+        // That leader fetches the batch again, after the source has compacted it.
+        let header = BatchHeader::parse(&original).unwrap();
+        let open = OpenBatch::new(&header, &original).unwrap();
+        let compacted = open.retain(&[false, true], None).unwrap();
+        let _ = pull(cluster, id, &compacted);
+        cluster.start(1);
+        cluster.start(3);
+        cluster.wait_in_sync(id);
+        assert_eq!(pull(cluster, id, &compacted).unwrap(), end);
+        cluster.run_for(SECOND);
+        for broker in 1..=3 {
+            assert_eq!(cluster.replica(broker, id).log_end_offset, end);
+            for path in cluster.files(broker, "/x-1/") {
+                let bytes = cluster.disk(broker, 0).files.content(&path).unwrap();
+                let has_value = bytes.windows(DELETED.len()).any(|part| part == DELETED);
+                assert!(!has_value, "broker {broker} has the deleted value");
+            }
+        }
+    });
 }
 
 #[test]
