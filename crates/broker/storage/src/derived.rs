@@ -168,21 +168,32 @@ impl DerivedFiles {
         if self.state.level() < SEGMENT_LIST.level {
             return Ok(());
         }
-        let list = SegmentList {
-            epochs_crc: crc32c::crc32c(&epochs.text),
-            epochs_end: end,
-            has_cleaner_marks: log.cleaner.load().marks.touched > Offset::ZERO,
-            segments: segments.collect(),
-        };
+        let segments = segments.collect();
         let path = self.dir.join(names::SEGMENT_LIST);
-        let write = || self.state.replace_file(&path, &list.encode());
+        // The compaction marks change under the same lock.
+        let write = || {
+            let list = SegmentList {
+                epochs_crc: crc32c::crc32c(&epochs.text),
+                epochs_end: end,
+                has_cleaner_marks: log.has_cleaner_marks(),
+                segments,
+            };
+            self.state.replace_file(&path, &list.encode())
+        };
         self.while_current(Some(generation), write)
             .unwrap_or(Ok(()))
     }
 
-    /// Removes the segment list. The caller syncs the directory.
-    pub(crate) fn remove_segment_list(&self) -> Result<(), DiskError> {
-        self.state.remove_file(&self.dir.join(names::SEGMENT_LIST))
+    /// Removes all from the segment list, except whether the log has compaction marks. The caller
+    /// syncs the directory.
+    pub(crate) fn clear_segment_list(&self, log: &Shared) -> Result<(), DiskError> {
+        self.state
+            .remove_file(&self.dir.join(names::SEGMENT_LIST))?;
+        match log.list_cleaner_marks() {
+            // A truncation must work on a full disk. The next list has the marks again.
+            Err(error) if !error.is_transient() => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Locks the state of the `.txnindex` files, waiting for a write in progress.

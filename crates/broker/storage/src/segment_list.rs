@@ -9,7 +9,7 @@
 //!
 //! # Invariant
 //! The file is optional and may be outdated. An entry counts only for a segment that still has its
-//! size and its successor. A truncation removes the file, because a segment could grow to that size
+//! size and its successor. A truncation removes all entries, because a segment could grow to that size
 //! again.
 
 use std::collections::BTreeMap;

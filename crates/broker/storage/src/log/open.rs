@@ -392,7 +392,7 @@ impl OpenLog {
         // The list must not describe records that recovery has removed, and that may be written again.
         let is_list_outdated = listing.listed.epochs_end > log_end_offset;
         if is_list_outdated {
-            log.derived.remove_segment_list()?;
+            log.derived.clear_segment_list(&log.shared)?;
         }
         recovery.replayed_bytes = log.producers.unsnapshotted_bytes();
         let changed =

@@ -291,7 +291,7 @@ impl Log {
             .txn_indexes()
             .invalidate(end.min(self.segments.active().base_offset())..);
         self.flushed.on_truncated(&self.segments, end);
-        let removed = self.derived.remove_segment_list();
+        let removed = self.derived.clear_segment_list(&self.shared);
         let removed = removed.and_then(|()| self.rebuild().remove_later_snapshots());
         self.dir
             .state()

@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
+use ottla_format::SEGMENT_LIST;
+use ottla_types::Offset;
+
 use super::{LogReader, Shared};
 use crate::cleaner_marks::{CleanerCheckpoint, CleanerMarks};
 use crate::error::DiskError;
 use crate::names;
+use crate::segment_list::SegmentList;
 
 impl LogReader {
     /// Returns how far the log is compacted. The `purged` and `touched` offsets account for every
@@ -34,7 +38,29 @@ impl Shared {
                 .replace_file(&self.dir.join(names::CLEANER_MARKS), &after.encode())?;
             self.state.sync_dir(&self.dir)?;
             self.cleaner.store(Arc::new(after));
+            if self.list_cleaner_marks()? {
+                self.state.sync_dir(&self.dir)?;
+            }
         }
         Ok(())
+    }
+
+    /// Notes in the segment list that the log has compaction marks, so that a start notices if their
+    /// file is gone (ADR 73). Returns whether the list has changed. The caller syncs the directory.
+    pub(crate) fn list_cleaner_marks(&self) -> Result<bool, DiskError> {
+        if !self.has_cleaner_marks() || self.state.level() < SEGMENT_LIST.level {
+            return Ok(false);
+        }
+        let mut list = SegmentList::read(&*self.state.files, &self.dir);
+        if std::mem::replace(&mut list.has_cleaner_marks, true) {
+            return Ok(false);
+        }
+        self.state
+            .replace_file(&self.dir.join(names::SEGMENT_LIST), &list.encode())?;
+        Ok(true)
+    }
+
+    pub(crate) fn has_cleaner_marks(&self) -> bool {
+        self.cleaner.load().marks.touched > Offset::ZERO
     }
 }

@@ -128,3 +128,18 @@ fn a_leader_with_damaged_compaction_marks_assumes_that_it_removed_tombstones() {
     copy_all(&leader, &mut follower);
     assert_eq!(follower.table(), uncompacted.table());
 }
+
+#[test]
+fn compaction_marks_that_are_removed_after_a_crash_count_as_damaged() {
+    let mut truncated = purged();
+    let end = truncated.log.log_end_offset();
+    truncated.log.truncate_to(end.plus(-1)).unwrap();
+    for rig in [purged(), truncated] {
+        let files = rig.files.after_kill();
+        let path = rig.partition_dir().join(crate::names::CLEANER_MARKS);
+        files.damage(&path, crate::testing::FileDamage::Remove);
+        let restarted = TestLog::open(files, rig.log.config().clone());
+        assert!(restarted.log.cleaner_marks().touched >= rig.log.cleaner_marks().touched);
+        assert_eq!(restarted.records(), rig.records());
+    }
+}
