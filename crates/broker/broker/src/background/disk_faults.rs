@@ -18,7 +18,7 @@ use tracing::{error, info, warn};
 use ottla_metadata::{
     Command, DiskFault, Image, PartitionRecord, ReplicaCondition, ReportedReplicas,
 };
-use ottla_types::{BrokerEpoch, PartitionId};
+use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 use crate::{
     disk::{Disk, Disks},
@@ -80,11 +80,10 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
     let mut left_out = 0;
     loop {
         controller_client.fed().await;
-        let has_faults = |image: &Image| {
-            let mut own = image.partitions_of(shared.config.broker_id);
-            own.any(|(_, record)| record.disk_fault(shared.config.broker_id).is_some())
-        };
-        let is_faulty = has_faults(&controller_client.metadata().load());
+        let is_faulty = has_faults(
+            &controller_client.metadata().load(),
+            shared.config.broker_id,
+        );
         if !has_several && !is_faulty {
             // With a single disk, only a fault from before or during startup can end in this process.
             return;
@@ -120,6 +119,16 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
             () = clock.sleep(IDLE_INTERVAL) => {}
         }
     }
+}
+
+/// Returns whether the metadata has a disk fault for a replica of this broker. A soft-deleted topic
+/// counts too, because an undelete brings its faults back.
+fn has_faults(image: &Image, broker_id: BrokerId) -> bool {
+    let live = image.partitions_of(broker_id).map(|(_, record)| record);
+    let topics = image.soft_deleted_topics.values();
+    let soft_deleted = topics.flat_map(|topic| topic.partitions.values());
+    live.chain(soft_deleted)
+        .any(|record| record.disk_fault(broker_id).is_some())
 }
 
 /// Reports the replica conditions that the metadata does not show yet. Returns true if there was

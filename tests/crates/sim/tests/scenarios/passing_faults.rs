@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use ottla_broker::Acks;
+use ottla_metadata::Outcome;
 use ottla_sim::{Cluster, Feature, SECOND, Scenario, batch};
 use ottla_types::{BrokerId, PartitionId};
 
@@ -61,6 +62,26 @@ fn a_log_that_no_replica_could_open_is_elected_without_a_restart() {
             .for_each(|broker| cluster.repair_disk(*broker, 0));
         cluster.run_for(40 * SECOND);
         assert_healed(cluster, id, 10);
+    });
+}
+
+#[test]
+fn an_unopened_replica_returns_if_its_broker_restarted_while_the_topic_was_deleted() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.create_topic("back", &ALL);
+        cluster.produce_many(id, 10);
+        cluster.kill(3);
+        cluster.deny_access(3, "/disk0/back-0");
+        cluster.start(3);
+        assert!(cluster.record(id).is_offline_on(BrokerId(3)));
+        cluster.soft_delete_topic(id);
+        cluster.kill(3);
+        cluster.repair_disk(3, 0);
+        cluster.start(3);
+        cluster.run_for(SECOND);
+        assert_eq!(cluster.undelete_topic(id), Outcome::Done);
+        cluster.wait_in_sync(id);
+        assert_eq!(cluster.consume(id).len(), 10);
     });
 }
 
