@@ -170,6 +170,8 @@ impl Mix {
             || self.faults().count() > 1
             || self.faults().any(|kind| !FaultKind::LONE.contains(&kind));
         let has_groups = self.has(Feature::Groups);
+        // Without fsync, a failed write can lose acknowledged records (ADR 79).
+        let fails_unflushed_writes = self.has(Feature::PageMode) && self.has(FaultKind::ThinVolume);
         let needs_replica_checks = self.0.iter().any(|factor| factor.needs_replica_checks());
         let needs_three_replicas = damages_disk
             || self.has_recovery()
@@ -190,7 +192,7 @@ impl Mix {
             // so no system could survive disk damage.
             damages_disk && (self.has(Feature::MinIsrOne) || self.has(Feature::PageMode)),
             self.loses_unflushed() && (rewinds_log || recovers_quorum),
-            self.has(FaultKind::Unmount) && self.loses_records(),
+            self.has(FaultKind::Unmount) && (self.loses_records() || fails_unflushed_writes),
             // An imported stray lacks the records that were only in the bucket.
             self.has(FaultKind::ImportStrays) && self.has(Feature::Bucket),
             // Progress is promised only while the other nodes are healthy (guarantee

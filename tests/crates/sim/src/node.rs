@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -116,6 +116,8 @@ pub(crate) struct Node {
     /// Partitions with injected corruption at or since the last clean recovery. A power failure
     /// during quarantine can bring the corrupt segments back.
     pub(crate) had_corruption: BTreeSet<PartitionId>,
+    /// The offset indexes that faults have changed.
+    pub(crate) damaged_indexes: Vec<PathBuf>,
     /// The partition whose files were removed, until the node is repaired.
     pub(crate) lost_files: Option<PartitionId>,
     /// Whether the log directories were restored without the journal volume, until the node is repaired.
@@ -165,6 +167,7 @@ impl Node {
             degraded: false,
             corrupt: Vec::new(),
             had_corruption: BTreeSet::new(),
+            damaged_indexes: Vec::new(),
             lost_files: None,
             has_newer_journal: false,
             recovered: false,
@@ -303,6 +306,28 @@ impl Node {
             metadata
                 .contains(&id.topic_id.to_string())
                 .then_some((disk, dir))
+        })
+    }
+
+    /// Notes that a fault has changed this file.
+    pub(crate) fn on_file_damaged(&mut self, path: &Path) {
+        if path.extension().is_some_and(|suffix| suffix == "index") {
+            self.damaged_indexes.push(path.to_owned());
+        }
+    }
+
+    /// Returns whether a replica counts as corrupt in a compacted segment whose index a fault has changed.
+    /// Next to a gap, the broker cannot tell which of the two files is wrong (ADR 73).
+    pub(crate) fn is_misled_by_index(&self, replica: &ReplicaSnapshot) -> bool {
+        replica.reader.as_ref().is_some_and(|reader| {
+            reader.damage().is_some_and(|damage| {
+                let name = format!("{:020}.index", damage.segment.get());
+                damage.offset < reader.cleaner_marks().touched
+                    && self
+                        .damaged_indexes
+                        .iter()
+                        .any(|path| path.ends_with(&name))
+            })
         })
     }
 

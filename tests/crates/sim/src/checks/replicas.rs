@@ -77,6 +77,9 @@ impl Checker<'_> {
                 .as_mut()
                 .map(|compaction| compaction.originals_at(self.now));
             let seen = refreshed(known, incarnation, &replica, originals);
+            if self.nodes[node].is_misled_by_index(&replica) {
+                continue;
+            }
             if seen.unreadable && !replica.failed {
                 let message = format!("broker {} {} cannot be read", node + 1, replica.id);
                 self.violated("full-disk-tolerance", message);

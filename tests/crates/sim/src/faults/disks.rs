@@ -167,7 +167,7 @@ impl World {
             }
             return;
         }
-        let files = &disks[number].files;
+        let files = disks[number].files.clone();
         let paths = disks[number].paths();
         // Damage one file of each kind. A uniform choice would mostly hit indexes, which are the
         // majority.
@@ -191,6 +191,7 @@ impl World {
                     *byte ^= if at == 0 { 0x40 } else { 1 << rng.below(8) };
                 }
             });
+            self.nodes[node].on_file_damaged(path);
         }
     }
 }

@@ -26,6 +26,9 @@ pub(crate) struct Compaction {
     /// Whether wall clocks jump in this run, which disables the checks of compaction lag and
     /// tombstone retention.
     pub(crate) clocks_jump: bool,
+    /// Whether half of the nodes can have a wrong clock, because the controller has only one broker
+    /// beside it. Tombstones may then expire late (guarantee `no-early-expiry`).
+    may_expire_late: bool,
     /// Compaction passes and log re-replications counted so far, by node and incarnation.
     pub(crate) counted: BTreeMap<(usize, u32), [u64; 2]>,
 }
@@ -37,6 +40,7 @@ impl Compaction {
 
             originals: Originals::default(),
             clocks_jump: params.mix.has(FaultKind::ClockJump),
+            may_expire_late: params.mix.has(FaultKind::WrongClockAtStart) && params.brokers == 1,
             counted: BTreeMap::new(),
         })
     }
@@ -128,7 +132,8 @@ impl Compaction {
         seen: &ReplicaState,
         until: Micros,
     ) -> Option<i64> {
-        let tombstones_expire = self.params.config.delete_retention_ms != NEVER_MS;
+        let tombstones_expire =
+            self.params.config.delete_retention_ms != NEVER_MS && !self.may_expire_late;
         let batches = self
             .originals
             .newest_first(id, &seen.batches)
