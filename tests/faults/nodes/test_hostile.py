@@ -28,7 +28,7 @@ _STALL_LIMIT_S = 1.0
 
 def test_malformed_traffic_on_every_port_does_not_disturb_a_producer(world: World) -> None:
     """Sends random bytes, invalid and partial frames, slow writes and connection floods to every port."""
-    with world.cluster() as cluster:
+    with world.cluster({"connections.max.idle.ms": "60000"}) as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
             warm_up(load, PARTITIONS, seconds=2)
@@ -79,7 +79,7 @@ def _attack(world: World, cluster: OttlaProcesses, attack: str, peak: dict[int, 
 
 def _connections_are_gone(world: World, cluster: OttlaProcesses, before: float) -> None:
     try:
-        # The broker closes abandoned and half-open connections after at most 60 s (guarantee `bounded-resources`).
+        # The broker closes half-open connections after `connections.max.idle.ms` (guarantee `bounded-resources`).
         until("as many connections as before", 75, lambda: cluster.metric_sum(_CONNECTIONS) <= before + 3, poll_s=0.2)
     except LimitExceeded as error:
         world.check(False, "connections", f"{error}: {cluster.metric_sum(_CONNECTIONS):.0f}, there were {before:.0f}")
