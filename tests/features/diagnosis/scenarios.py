@@ -303,5 +303,6 @@ def rolling_restart(stage: Stage) -> None:
 @scenario(None)
 def share_group_keeps_up(stage: Stage) -> None:
     stage.topic(records=0)
+    stage.cli.run(f"config set group/{stage.name} share.auto.offset.reset=earliest")
     stage.feed([0])
     stage.start("java", share=True)
