@@ -8,7 +8,10 @@
 //! * The epoch checkpoint is written before a snapshot, because recovery only discovers epochs in
 //!   the batches after the snapshot.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+};
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -184,9 +187,10 @@ impl DerivedFiles {
             .unwrap_or(Ok(()))
     }
 
-    /// Removes all from the segment list, except whether the log has compaction marks. The caller
-    /// syncs the directory.
+    /// Removes all entries from the segment list. It still says whether the log has compaction
+    /// marks. The caller syncs the directory.
     pub(crate) fn clear_segment_list(&self, log: &Shared) -> Result<(), DiskError> {
+        log.are_marks_listed.store(false, Ordering::Relaxed);
         self.state
             .remove_file(&self.dir.join(names::SEGMENT_LIST))?;
         match log.list_cleaner_marks() {

@@ -13,7 +13,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc,
-        atomic::{AtomicI64, Ordering},
+        atomic::{AtomicBool, AtomicI64, Ordering},
     },
 };
 
@@ -109,6 +109,8 @@ pub(crate) struct Shared {
     pub(crate) marks_lost_below: Offset,
     /// The durable contents of the `cleaner-marks` file.
     pub(crate) cleaner: ArcSwap<CleanerCheckpoint>,
+    /// Whether the segment list on disk is known to say that `cleaner-marks` exists.
+    pub(crate) are_marks_listed: AtomicBool,
     pub(crate) aborted: AbortedIndex,
     /// The leader epochs, with which reads compare the batches. No CRC covers a batch's epoch.
     pub(crate) epochs: Arc<ArcSwap<EpochCache>>,

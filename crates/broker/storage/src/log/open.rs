@@ -472,6 +472,7 @@ impl OpenLog {
             assumed
         });
         Shared {
+            are_marks_listed: false.into(),
             marks_lost_below: self
                 .checkpointed
                 .cleaner

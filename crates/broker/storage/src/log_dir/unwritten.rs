@@ -218,6 +218,7 @@ impl LogDir {
             damage: Arc::default(),
             origin: None,
             marks_lost_below: offset,
+            are_marks_listed: false.into(),
             cleaner: ArcSwap::default(),
             aborted: Default::default(),
             epochs: Arc::default(),

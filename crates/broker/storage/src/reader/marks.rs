@@ -1,6 +1,6 @@
 //! Shares a log's compaction progress with its readers and the cleaner.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use ottla_format::SEGMENT_LIST;
 use ottla_types::Offset;
@@ -38,25 +38,28 @@ impl Shared {
                 .replace_file(&self.dir.join(names::CLEANER_MARKS), &after.encode())?;
             self.state.sync_dir(&self.dir)?;
             self.cleaner.store(Arc::new(after));
-            if self.list_cleaner_marks()? {
-                self.state.sync_dir(&self.dir)?;
-            }
+        }
+        // Also for unchanged marks, because a crash or a full disk can end an earlier call here.
+        if !self.are_marks_listed.load(Ordering::Relaxed) && self.list_cleaner_marks()? {
+            self.state.sync_dir(&self.dir)?;
+            self.are_marks_listed.store(true, Ordering::Relaxed);
+        } else if !self.has_cleaner_marks() {
+            self.are_marks_listed.store(false, Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Notes in the segment list that the log has compaction marks, so that a start notices if their
-    /// file is gone (ADR 73). Returns whether the list has changed. The caller syncs the directory.
+    /// file is gone (ADR 73). Returns whether the list now says so. The caller syncs the directory.
     pub(crate) fn list_cleaner_marks(&self) -> Result<bool, DiskError> {
         if !self.has_cleaner_marks() || self.state.level() < SEGMENT_LIST.level {
             return Ok(false);
         }
         let mut list = SegmentList::read(&*self.state.files, &self.dir);
-        if std::mem::replace(&mut list.has_cleaner_marks, true) {
-            return Ok(false);
+        if !std::mem::replace(&mut list.has_cleaner_marks, true) {
+            self.state
+                .replace_file(&self.dir.join(names::SEGMENT_LIST), &list.encode())?;
         }
-        self.state
-            .replace_file(&self.dir.join(names::SEGMENT_LIST), &list.encode())?;
         Ok(true)
     }
 

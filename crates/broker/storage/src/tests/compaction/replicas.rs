@@ -143,3 +143,31 @@ fn compaction_marks_that_are_removed_after_a_crash_count_as_damaged() {
         assert_eq!(restarted.records(), rig.records());
     }
 }
+
+#[test]
+fn removed_compaction_marks_are_noticed_after_a_pass_that_a_crash_had_interrupted() {
+    for calls in 0.. {
+        let mut rig = uncompacted();
+        let pass = rig.begin_pass(after(10), LIMITS).unwrap();
+        rig.files.set_faults(crate::testing::Faults {
+            calls_left: Some(calls),
+            ..Default::default()
+        });
+        if rig.run_pass(pass).is_ok() {
+            break;
+        }
+        let mut rig = TestLog::open(rig.files.after_kill(), rig.log.config().clone());
+        if let Some(mut pass) = rig.begin_pass(after(10), LIMITS)
+            && std::iter::repeat_with(|| pass.step().unwrap())
+                .find(|step| matches!(step, CleanStep::Swap | CleanStep::Done))
+                == Some(CleanStep::Swap)
+        {
+            let files = rig.files.after_kill();
+            let path = rig.partition_dir().join(crate::names::CLEANER_MARKS);
+            files.damage(&path, crate::testing::FileDamage::Remove);
+            let restarted = TestLog::open(files, rig.log.config().clone());
+            let touched = restarted.log.cleaner_marks().touched;
+            assert!(touched >= rig.log.cleaner_marks().touched, "{calls}");
+        }
+    }
+}
