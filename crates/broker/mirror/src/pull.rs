@@ -54,6 +54,9 @@ struct Cursor {
     overlaps: bool,
     /// The producers with recent non-transactional batches. `None` if the topic is not compacted.
     plain: Option<PlainProducers>,
+    /// Whether a fetch in this leader epoch has reached the source's high watermark. No earlier
+    /// leader of the copy has fetched the records that follow.
+    has_caught_up: bool,
 }
 
 impl Cursor {
@@ -67,6 +70,14 @@ impl Cursor {
     /// marker that is yet to be fetched may show that the source compacted the copied batches.
     fn is_in_doubt(&self) -> bool {
         self.plain.as_ref().is_some_and(|plain| !plain.is_empty())
+    }
+
+    /// Returns whether an earlier leader of the copy may have fetched this batch from another
+    /// replica of the source. Each replica compacts on its own, so that one may have removed records
+    /// of the batch. A batch of the source's current leader epoch has had no other server.
+    fn may_have_other_origin(&self, batch: &BatchHeader, source_epoch: Option<i32>) -> bool {
+        let batch_epoch = batch.leader_epoch().map(LeaderEpoch::get);
+        self.plain.is_some() && !self.has_caught_up && batch_epoch < source_epoch
     }
 }
 
@@ -82,6 +93,9 @@ struct Puller<'a> {
     idle: BTreeMap<PartitionId, Cursor>,
     in_flight: BTreeMap<BrokerId, Vec<PartitionId>>,
     retry_at: BTreeMap<PartitionId, Instant>,
+    /// The leader epoch in which each partition last had [`Cursor::has_caught_up`]. A cursor itself
+    /// does not outlive a failed fetch.
+    caught_up: BTreeMap<PartitionId, LeaderEpoch>,
     adopt_at: Instant,
     /// This broker's part of the throttle, in bytes per second.
     rate: Option<u64>,
@@ -126,6 +140,7 @@ pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
         idle: BTreeMap::new(),
         in_flight: BTreeMap::new(),
         retry_at: BTreeMap::new(),
+        caught_up: BTreeMap::new(),
         adopt_at: now,
         rate: None,
         meter: RateMeter::default(),
@@ -141,11 +156,10 @@ pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
         }
         let (ready, is_holding) = puller.take_ready();
         let limits = puller.limits(is_holding);
-        fetches.extend(
-            ready
-                .into_iter()
-                .map(|(leader, cursors)| fetch(cx, &source, leader, cursors, limits)),
-        );
+        fetches.extend(ready.into_iter().map(|(leader, cursors)| {
+            let leaders = Arc::clone(&puller.leaders);
+            fetch(cx, &source, leaders, leader, cursors, limits)
+        }));
         let next = async {
             tokio::select! {
                 biased;
@@ -176,6 +190,7 @@ impl<'a> Puller<'a> {
         let busy = BTreeSet::from_iter(self.in_flight.values().flatten().copied());
         let all = partitions(&image, self.name, |topic| self.source.selects(topic));
         let leaders = all.keys().filter_map(|id| image.partition(*id)?.leader());
+        self.caught_up.retain(|id, _| all.contains_key(id));
         let sharers = BTreeSet::from_iter(leaders).len().max(1) as u64;
         self.rate = self
             .source
@@ -211,6 +226,7 @@ impl<'a> Puller<'a> {
                 appended: VecDeque::new(),
                 overlaps,
                 plain: is_compacted.then(PlainProducers::default),
+                has_caught_up: self.caught_up.get(&id) == Some(&log.leader_epoch),
             };
             self.idle.insert(id, cursor);
         }
@@ -306,6 +322,9 @@ impl<'a> Puller<'a> {
         } = fetched;
         let now = self.cx.now();
         let image = self.cx.broker.image();
+        for (id, cursor) in cursors.iter().filter(|(_, cursor)| cursor.has_caught_up) {
+            self.caught_up.insert(*id, cursor.leader_epoch);
+        }
         // Drop the cursors of deleted topics, so that a recreated topic does not appear twice in a
         // fetch. Kafka 4.3 responds only once for a partition that a request names twice, so one
         // cursor would get the other's records.
@@ -335,6 +354,7 @@ impl<'a> Puller<'a> {
 async fn fetch(
     cx: &Context,
     source: &Source,
+    leaders: Arc<Metadata>,
     leader: BrokerId,
     cursors: Vec<(PartitionId, Cursor)>,
     limits: FetchLimits,
@@ -366,7 +386,11 @@ async fn fetch(
                         Err(fault) => Err(fault),
                     }
                 }
-                Ok(log) => append(cx, source, id, &mut cursor, log).await,
+                Ok(log) => {
+                    let known = leaders.partition(&cursor.position.partition);
+                    let source_epoch = known.and_then(|partition| partition.leader_epoch);
+                    append(cx, source, source_epoch, id, &mut cursor, log).await
+                }
                 Err(ErrorCode::ThrottlingQuotaExceeded) => return Some((id, cursor)),
                 Err(ErrorCode::OffsetOutOfRange) => Err(Fault::OutOfRange),
                 Err(code) => Err(Fault::Failing(format!(
@@ -452,10 +476,11 @@ fn diverged(offset: i64) -> Fault {
 }
 
 /// Appends the fetched batches to the copy. Returns whether the cursor is still at the end of the
-/// local log.
+/// local log. `source_epoch` is the partition's current leader epoch on the source.
 async fn append(
     cx: &Context,
     source: &Source,
+    source_epoch: Option<i32>,
     id: PartitionId,
     cursor: &mut Cursor,
     log: FetchedLog,
@@ -492,17 +517,17 @@ async fn append(
         if was_compacted {
             pulled.touched = Offset::saturating(log.high_watermark).max(header.next_offset());
         }
+        pulled.may_differ |= was_compacted || cursor.may_have_other_origin(&header, source_epoch);
         next = header.next_offset();
         last_epoch = header.leader_epoch().or(last_epoch);
         bytes += header.size_bytes();
         pulled.batch_count += 1;
         pulled.records += u64::from(header.record_count.unsigned_abs());
     }
-    if let Some(plain) = cursor
-        .plain
-        .as_mut()
-        .filter(|_| next.get() >= log.high_watermark)
-    {
+    let reaches_end = next.get() >= log.high_watermark;
+    // If the append fails, the caller drops the cursor.
+    cursor.has_caught_up |= reaches_end;
+    if let Some(plain) = cursor.plain.as_mut().filter(|_| reaches_end) {
         *plain = PlainProducers::default();
     }
     if cursor.is_in_doubt() {
@@ -534,6 +559,7 @@ fn empty(cursor: &Cursor, from: Offset) -> Pulled {
         batch_count: 0,
         records: 0,
         touched: Offset::ZERO,
+        may_differ: false,
     }
 }
 
@@ -563,9 +589,37 @@ fn set_fault(cx: &Context, id: PartitionId, fault: Option<Fault>) {
 
 #[cfg(test)]
 mod tests {
+    use ottla_client::TopicPartition;
+    use ottla_records::{BatchBuilder, stamp};
     use ottla_types::{PartitionIndex, TopicId};
 
     use super::*;
+
+    #[test]
+    fn only_a_compacted_backlog_from_an_earlier_source_leader_may_have_another_origin() {
+        let mut builder = BatchBuilder::new(0);
+        builder.push(0, Some(b"key"), None, &[]);
+        let mut batch = builder.build();
+        stamp(&mut batch, Offset::ZERO, LeaderEpoch::new(4).unwrap());
+        let header = BatchHeader::parse(&batch).unwrap();
+        let cursor = |is_compacted: bool, has_caught_up| Cursor {
+            leader_epoch: LeaderEpoch::default(),
+            position: LogPosition {
+                partition: TopicPartition::new("t", 0),
+                topic_id: None,
+                offset: 0,
+                last_epoch: None,
+            },
+            appended: VecDeque::new(),
+            overlaps: false,
+            plain: is_compacted.then(PlainProducers::default),
+            has_caught_up,
+        };
+        assert!(cursor(true, false).may_have_other_origin(&header, Some(5)));
+        assert!(!cursor(true, false).may_have_other_origin(&header, Some(4)));
+        assert!(!cursor(true, true).may_have_other_origin(&header, Some(5)));
+        assert!(!cursor(false, false).may_have_other_origin(&header, Some(5)));
+    }
 
     #[test]
     fn a_fault_keeps_its_age_while_the_fetched_batches_may_be_compacted() {

@@ -67,9 +67,9 @@ pub enum CopyError {
     /// 13).
     #[error("the log has missed expired tombstones or markers")]
     MissedTombstones,
-    /// The batches are compacted, and a replica may have an earlier version of them (ADR 60).
+    /// A replica may have another version of the batches (ADR 60).
     #[error(
-        "the source has compacted these records, so their copy waits until the replica on broker {0} is back or has been replaced"
+        "the source may have compacted these records, so their copy waits until the replica on broker {0} is back or has been replaced"
     )]
     ReplicaAway(BrokerId),
     /// The log start offset could not be saved.
@@ -92,6 +92,9 @@ pub struct Pulled {
     pub records: u64,
     /// The source's high watermark if compaction has changed these batches, otherwise zero.
     pub touched: Offset,
+    /// Whether an earlier leader may have fetched these batches with more or fewer records, because
+    /// the source compacts them.
+    pub may_differ: bool,
 }
 
 impl Partition {
@@ -200,11 +203,11 @@ impl Partition {
         let Some(leader) = self.replica.leader().filter(|_| is_wanted) else {
             return Ok(from);
         };
-        // An earlier leader may have sent a replica these batches before the source compacted them.
-        // They keep their offsets and epochs, so the replica truncates them only while they are beyond
-        // this log's end. Otherwise it could keep a value whose tombstone is gone (guarantee
+        // An earlier leader may have sent a replica another version of these batches. Both versions
+        // have the same offsets and epochs, so the replica truncates them only while they are beyond
+        // this log's end. Otherwise it could keep a value without its tombstone (guarantee
         // `deleted-keys-stay-deleted`).
-        if pulled.touched > from
+        if pulled.may_differ
             && let Some(broker) = leader.unreported_replica()
         {
             return Err(CopyError::ReplicaAway(broker));

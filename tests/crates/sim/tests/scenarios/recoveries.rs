@@ -149,7 +149,12 @@ fn place_coordinator(cluster: &mut Cluster, replicas: &[i32]) -> PartitionId {
 }
 
 /// Appends a batch on the leader as its mirror does, and returns the log end offset.
-fn pull(cluster: &mut Cluster, id: PartitionId, batch: &[u8]) -> Result<Offset, CopyError> {
+fn pull(
+    cluster: &mut Cluster,
+    id: PartitionId,
+    batch: &[u8],
+    may_differ: bool,
+) -> Result<Offset, CopyError> {
     let leader = cluster.wait_for_leader(id);
     let header = BatchHeader::parse(batch).unwrap();
     let was_compacted = header.record_count <= header.last_offset_delta;
@@ -163,57 +168,76 @@ fn pull(cluster: &mut Cluster, id: PartitionId, batch: &[u8]) -> Result<Offset, 
             true => header.next_offset(),
             false => Offset::ZERO,
         },
+        may_differ,
     };
     let broker = cluster.broker(leader);
     cluster.wait(broker.import(id, Import::Pulled(Box::new(pulled))))
 }
 
+/// Which version of a batch the second leader of a mirror fetches. The first one fetched the other.
+#[derive(Clone, Copy, PartialEq)]
+enum Refetched {
+    /// The source has compacted the batch meanwhile.
+    Compacted,
+    /// The source's new leader has not compacted the batch yet.
+    Original,
+}
+
 #[test]
-fn an_absent_replica_of_a_mirror_keeps_no_value_that_the_source_has_deleted_meanwhile() {
-    const DELETED: &[u8] = b"a value whose tombstone expires";
-    Scenario::default().run_on_standby(|cluster| {
-        let id = partition_beyond_its_cut(cluster);
-        cluster.elect(id, 1);
-        cluster.wait_in_sync(id);
-        let mut builder = BatchBuilder::new(0);
-        builder.push(0, Some(b"deleted"), Some(DELETED), &[]);
-        builder.push(0, Some(b"kept"), Some(b"value"), &[]);
-        let mut original = builder.build();
-        let from = cluster.replica(1, id).log_end_offset;
-        stamp(&mut original, from, cluster.record(id).leader_epoch());
+fn an_absent_replica_of_a_mirror_keeps_no_other_version_of_a_compacted_batch() {
+    for refetched in [Refetched::Compacted, Refetched::Original] {
+        Scenario::default().run_on_standby(|cluster| fetch_two_versions(cluster, refetched));
+    }
+}
 
-        // Broker 3 gets the batch, but the next leader does not.
-        cluster.cut_link(1, 2);
-        let end = pull(cluster, id, &original).unwrap();
-        cluster.wait_until("the copy on broker 3", |cluster| {
-            cluster.replica(3, id).flushed_offset == end
-        });
-        cluster.kill(3);
-        cluster.kill(1);
-        cluster.wait_until("the election", |cluster| cluster.leader(id) == Some(2));
-        cluster.run_for(SECOND);
-        cluster.repair_network();
-        assert_eq!(cluster.replica(2, id).log_end_offset, from);
+fn fetch_two_versions(cluster: &mut Cluster, refetched: Refetched) {
+    const REMOVED: &[u8] = b"a record that compaction removes";
+    let id = partition_beyond_its_cut(cluster);
+    cluster.elect(id, 1);
+    cluster.wait_in_sync(id);
+    let mut builder = BatchBuilder::new(0);
+    builder.push(0, Some(b"removed"), Some(REMOVED), &[]);
+    builder.push(0, Some(b"kept"), Some(b"value"), &[]);
+    let mut original = builder.build();
+    let from = cluster.replica(1, id).log_end_offset;
+    stamp(&mut original, from, cluster.record(id).leader_epoch());
+    let header = BatchHeader::parse(&original).unwrap();
+    let open = OpenBatch::new(&header, &original).unwrap();
+    let compacted = open.retain(&[false, true], None).unwrap();
+    let (first, second): (&[u8], &[u8]) = match refetched {
+        Refetched::Compacted => (&original, &compacted),
+        Refetched::Original => (&compacted, &original),
+    };
 
-        // That leader fetches the batch again, after the source has compacted it.
-        let header = BatchHeader::parse(&original).unwrap();
-        let open = OpenBatch::new(&header, &original).unwrap();
-        let compacted = open.retain(&[false, true], None).unwrap();
-        let _ = pull(cluster, id, &compacted);
-        cluster.start(1);
-        cluster.start(3);
-        cluster.wait_in_sync(id);
-        assert_eq!(pull(cluster, id, &compacted).unwrap(), end);
-        cluster.run_for(SECOND);
-        for broker in 1..=3 {
-            assert_eq!(cluster.replica(broker, id).log_end_offset, end);
-            for path in cluster.files(broker, "/x-1/") {
-                let bytes = cluster.disk(broker, 0).files.content(&path).unwrap();
-                let has_value = bytes.windows(DELETED.len()).any(|part| part == DELETED);
-                assert!(!has_value, "broker {broker} has the deleted value");
-            }
-        }
+    // Broker 3 gets the batch, but the next leader does not.
+    cluster.cut_link(1, 2);
+    let end = pull(cluster, id, first, false).unwrap();
+    cluster.wait_until("the copy on broker 3", |cluster| {
+        cluster.replica(3, id).flushed_offset == end
     });
+    cluster.kill(3);
+    cluster.kill(1);
+    cluster.wait_until("the election", |cluster| cluster.leader(id) == Some(2));
+    cluster.run_for(SECOND);
+    cluster.repair_network();
+    assert_eq!(cluster.replica(2, id).log_end_offset, from);
+
+    let refused = pull(cluster, id, second, true);
+    assert!(matches!(refused, Err(CopyError::ReplicaAway(_))));
+    cluster.start(1);
+    cluster.start(3);
+    cluster.wait_in_sync(id);
+    assert_eq!(pull(cluster, id, second, true).unwrap(), end);
+    cluster.run_for(SECOND);
+    for broker in 1..=3 {
+        assert_eq!(cluster.replica(broker, id).log_end_offset, end);
+        let has_record = cluster.files(broker, "/x-1/").iter().any(|path| {
+            let bytes = cluster.disk(broker, 0).files.content(path).unwrap();
+            bytes.windows(REMOVED.len()).any(|part| part == REMOVED)
+        });
+        let expected = refetched == Refetched::Original;
+        assert_eq!(has_record, expected, "broker {broker}");
+    }
 }
 
 #[test]
