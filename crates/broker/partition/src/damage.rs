@@ -130,10 +130,13 @@ pub(crate) fn forget(
         env.metrics().damaged_replicas_healed.inc();
         info!(%topic, %partition, "corrupt replica repaired");
     }
-    if !rereplicated || !kept.is_empty() {
+    let kind = kind.unwrap_or(StrayKind::PossibleLoss);
+    if !rereplicated || (!kept.is_empty() && kind == StrayKind::PossibleLoss) {
         error!(%topic, %partition, files = ?kept, "records may be lost, keeping the corrupt segment files");
+    } else if !kept.is_empty() {
+        info!(%topic, %partition, files = ?kept, "keeping the corrupt segment files as strays after an outage");
     }
-    strays::keep_lost_files(env, local, kept, kind.unwrap_or(StrayKind::PossibleLoss));
+    strays::keep_lost_files(env, local, kept, kind);
     Ok(())
 }
 
