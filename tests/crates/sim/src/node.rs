@@ -29,7 +29,7 @@ use crate::{
     state::{
         bucket::{Client, SimRemote},
         clients::PendingRequest,
-        faults::CorruptBatch,
+        faults::{CorruptBatch, CorruptIndexEntry},
         mirrors::SimMirrors,
         transactions::SimShares,
     },
@@ -116,8 +116,8 @@ pub(crate) struct Node {
     /// Partitions with injected corruption at or since the last clean recovery. A power failure
     /// during quarantine can bring the corrupt segments back.
     pub(crate) had_corruption: BTreeSet<PartitionId>,
-    /// The offset indexes that faults have changed.
-    pub(crate) damaged_indexes: Vec<PathBuf>,
+    /// The entries of offset indexes that faults have changed, repaired or not.
+    pub(crate) corrupt_index_entries: Vec<CorruptIndexEntry>,
     /// The partition whose files were removed, until the node is repaired.
     pub(crate) lost_files: Option<PartitionId>,
     /// Whether the log directories were restored without the journal volume, until the node is repaired.
@@ -167,7 +167,7 @@ impl Node {
             degraded: false,
             corrupt: Vec::new(),
             had_corruption: BTreeSet::new(),
-            damaged_indexes: Vec::new(),
+            corrupt_index_entries: Vec::new(),
             lost_files: None,
             has_newer_journal: false,
             recovered: false,
@@ -309,24 +309,23 @@ impl Node {
         })
     }
 
-    /// Notes that a fault has changed this file.
-    pub(crate) fn on_file_damaged(&mut self, path: &Path) {
-        if path.extension().is_some_and(|suffix| suffix == "index") {
-            self.damaged_indexes.push(path.to_owned());
-        }
+    /// Notes that a fault has changed the byte `at` of this file.
+    pub(crate) fn on_file_damaged(&mut self, path: &Path, at: usize) {
+        let changed = CorruptIndexEntry::find(&self.disks, path, at);
+        self.corrupt_index_entries.extend(changed);
     }
 
-    /// Returns whether a replica counts as corrupt in a compacted segment whose index a fault has changed.
-    /// Next to a gap, the broker cannot tell which of the two files is wrong (ADR 73).
-    pub(crate) fn is_misled_by_index(&self, replica: &ReplicaSnapshot) -> bool {
+    /// Returns whether a replica counts as corrupt in a compacted segment whose index still has an entry
+    /// that a fault has changed. Next to a gap, the broker cannot tell which of the two files is wrong
+    /// (ADR 73).
+    pub(crate) fn is_misled_by_index(&self, topic: &str, replica: &ReplicaSnapshot) -> bool {
         replica.reader.as_ref().is_some_and(|reader| {
             reader.damage().is_some_and(|damage| {
-                let name = format!("{:020}.index", damage.segment.get());
+                let partition = replica.id.partition;
+                let index = format!("{topic}-{partition}/{:020}.index", damage.segment.get());
+                let mut entries = self.corrupt_index_entries.iter();
                 damage.offset < reader.cleaner_marks().touched
-                    && self
-                        .damaged_indexes
-                        .iter()
-                        .any(|path| path.ends_with(&name))
+                    && entries.any(|entry| entry.is_in(&self.disks, Path::new(&index)))
             })
         })
     }

@@ -7,7 +7,10 @@ use ottla_types::PartitionId;
 use super::{Checker, LogChange};
 use crate::{
     models::originals::Stored,
-    state::replicas::{ReplicaState, facts_of, is_unchanged, refreshed},
+    state::{
+        clients::TOPIC,
+        replicas::{ReplicaState, facts_of, is_unchanged, refreshed},
+    },
 };
 
 impl Checker<'_> {
@@ -77,7 +80,7 @@ impl Checker<'_> {
                 .as_mut()
                 .map(|compaction| compaction.originals_at(self.now));
             let seen = refreshed(known, incarnation, &replica, originals);
-            if self.nodes[node].is_misled_by_index(&replica) {
+            if self.nodes[node].is_misled_by_index(TOPIC, &replica) {
                 continue;
             }
             if seen.unreadable && !replica.failed {

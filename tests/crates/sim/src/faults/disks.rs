@@ -180,18 +180,17 @@ impl World {
             let Some(path) = rng.pick(&of_kind).filter(|_| rng.chance(300)) else {
                 continue;
             };
+            let mut at = 0;
             files.corrupt(path, |bytes| {
                 // Text checkpoints have no checksum, so a changed digit could not be detected.
-                let at = if TEXT_CHECKPOINTS.contains(suffix) {
-                    0
-                } else {
-                    rng.index(bytes.len().max(1))
-                };
+                if !TEXT_CHECKPOINTS.contains(suffix) {
+                    at = rng.index(bytes.len().max(1));
+                }
                 if let Some(byte) = bytes.get_mut(at) {
                     *byte ^= if at == 0 { 0x40 } else { 1 << rng.below(8) };
                 }
             });
-            self.nodes[node].on_file_damaged(path);
+            self.nodes[node].on_file_damaged(path, at);
         }
     }
 }

@@ -41,7 +41,7 @@ impl World {
         let line = || format!("{}: {damage:?}", path.display());
         self.trace.line(self.now, line);
         self.trace.reach("a file was damaged");
-        self.nodes[node].on_file_damaged(&path);
+        self.nodes[node].on_file_damaged(&path, at);
         self.mark_degraded(node);
         self.checks.losses.may_have_strays |= path.ends_with("partition.metadata");
         let is_in_log = |id: &_| {

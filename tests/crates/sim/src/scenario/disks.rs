@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use ottla_records::batches;
-use ottla_storage::testing::Faults;
+use ottla_storage::testing::{Faults, FileDamage};
 use ottla_types::PartitionId;
 
 use super::cluster::{Cluster, node};
@@ -199,6 +199,14 @@ impl Cluster {
         at.degraded = true;
         at.had_corruption.insert(id);
         at.corrupt.push(batch);
+    }
+
+    /// Flips the lowest bit of one byte in a file of a stopped broker's first disk.
+    pub fn flip_bit(&mut self, broker: i32, path: &Path, at: usize) {
+        self.tamper(broker);
+        let flip = FileDamage::Flip { at, mask: 1 };
+        self.disk(broker, 0).files.damage(path, flip);
+        self.world.nodes[node(broker)].on_file_damaged(path, at);
     }
 
     fn find_batch(&self, broker: i32, id: PartitionId, offset: i64) -> Option<CorruptBatch> {

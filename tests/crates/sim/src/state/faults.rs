@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use ottla_invariants::BatchFacts;
@@ -69,6 +69,35 @@ impl CorruptBatch {
                     .swap(&disk.path.join(path), self.position, old, new)
             })
         })
+    }
+}
+
+/// An entry of an offset index that a fault has changed.
+pub(crate) struct CorruptIndexEntry {
+    /// The index, relative to its log directory.
+    path: PathBuf,
+    bytes: Vec<u8>,
+}
+
+impl CorruptIndexEntry {
+    const BYTES: usize = 8;
+
+    /// Returns the entry that has the byte `at` of this file, if the file is an offset index.
+    pub(crate) fn find(disks: &[Disk], path: &Path, at: usize) -> Option<CorruptIndexEntry> {
+        path.extension().filter(|suffix| *suffix == "index")?;
+        let disk = disks.iter().find(|disk| path.starts_with(&disk.path))?;
+        let content = disk.files.content(path)?;
+        Some(CorruptIndexEntry {
+            path: path.strip_prefix(&disk.path).ok()?.to_owned(),
+            bytes: content.chunks(Self::BYTES).nth(at / Self::BYTES)?.to_vec(),
+        })
+    }
+
+    /// Returns whether the entry is from the index at this relative path, and is still in it.
+    pub(crate) fn is_in(&self, disks: &[Disk], index: &Path) -> bool {
+        let content = |disk: &Disk| disk.files.content(&disk.path.join(index));
+        let has_entry = |file: Vec<u8>| file.chunks(Self::BYTES).any(|entry| entry == self.bytes);
+        self.path == index && disks.iter().filter_map(content).any(has_entry)
     }
 }
 

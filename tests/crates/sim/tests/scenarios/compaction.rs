@@ -5,6 +5,8 @@ use ottla_mutants::Mutant;
 use ottla_records::BatchBuilder;
 use ottla_sim::{Feature, SECOND, Scenario, built_batch};
 
+use crate::corruption::wait_for_repair;
+
 fn compacted() -> Scenario {
     Scenario::default().with(Feature::Compaction).under_load()
 }
@@ -76,5 +78,31 @@ fn the_batch_that_is_checked_before_a_gap_counts_towards_the_size_limit_of_a_fet
                 .into_iter()
                 .map(|response| response.result.unwrap().records);
             assert_eq!(records.filter(|records| !records.is_empty()).count(), 3);
+        });
+}
+
+#[test]
+fn a_replica_with_a_changed_index_entry_next_to_a_gap_is_repaired() {
+    /// The lowest byte of the offset in the first entry of an index.
+    const FIRST_OFFSET: usize = 3;
+    Scenario::default()
+        .with(Feature::Compaction)
+        .run(|cluster| {
+            let id = cluster.partition();
+            for key in ["first", "same", "same", "same", "same", "last", "same"] {
+                let mut builder = BatchBuilder::new(1);
+                builder.push(1, Some(key.as_bytes()), Some(b"value"), &[]);
+                cluster
+                    .try_produce(1, built_batch(id, builder), Acks::All)
+                    .unwrap();
+            }
+            cluster.produce_many(id, 30);
+            cluster.run_for(5 * SECOND);
+            cluster.stop(2);
+            let index = cluster.files(2, "t-0/00000000000000000000.index");
+            cluster.flip_bit(2, &index[0], FIRST_OFFSET);
+            cluster.start(2);
+            cluster.broker(2).scrub();
+            wait_for_repair(cluster, 2);
         });
 }
