@@ -31,9 +31,13 @@ def test_deleting_a_partition_directory_takes_only_that_replica_offline(world: W
         lost, victim = next(iter(leaders(client, TOPIC).items()))
         directory = next(cluster.data_dir(victim).rglob(f"{TOPIC}-{lost}"))
         began = time.monotonic()
-        # A segment roll can add a file while the others are being deleted.
-        while directory.exists():
+
+        def is_deleted() -> bool:
+            # A segment roll can add a file while the others are being deleted.
             shutil.rmtree(directory, ignore_errors=True)
+            return not directory.exists()
+
+        until(f"the deletion of {directory.name}", FOLLOWER_LIMIT_S, is_deleted)
         world.confirm_fault(f"deleted {directory.name} on node {victim}, the leader of partition {lost}")
 
         def given_up() -> bool:
