@@ -1,5 +1,6 @@
 //! Structural checks of the workspace that the compiler and clippy do not cover.
 
+mod coverage;
 mod docstrings;
 mod edges;
 mod errors;
@@ -12,6 +13,7 @@ use anyhow::{Result, bail};
 /// Runs all checks and prints every problem found.
 pub(crate) fn run() -> Result<()> {
     let mut problems = edges::check()?;
+    problems.extend(coverage::check()?);
     problems.extend(docstrings::check()?);
     problems.extend(errors::check()?);
     problems.extend(files::check()?);
