@@ -71,7 +71,7 @@ impl BudgetOwner for Shared {
         let mut all = self.budgets.usage();
         all.extend(self.connections.usage());
         all.extend(self.sessions.usage());
-        all.extend(self.role.parts().shares.session_usage());
+        all.extend(self.role.parts().shares.usage());
         all.push(self.clients.usage());
         all.push(self.config.activity.usage());
         all

@@ -141,9 +141,9 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), CopyError> {
             letters: letters.clone(),
             timestamp: broker.time().timestamp.0,
         };
-        let permit = env.decoding.acquire().await;
+        let lease = env.dead_letter_reads.acquire(&group.tenant, 1).await;
         let read = broker.on_io_pool(move || source.read()).await.flatten();
-        drop(permit);
+        drop(lease);
         let copies = read.ok_or(CopyError::Unreadable)?;
         if copies.count > 0 {
             let append = PeerRequest::Append(target, copies.batch);

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
 use ottla_broker::Isolation;
+use ottla_budget::Tenant;
 use ottla_coordinator::share::{ShareError, ShareLeader, SyncShareState, SyncTicket};
 use ottla_metadata::Image;
 use ottla_types::PartitionId;
@@ -23,6 +24,9 @@ const SYNC_ITEMS_MAX: usize = 200;
 
 pub(super) struct Group {
     pub(super) id: String,
+    /// The tenant whose request has opened the group on this broker. It is charged for the group's
+    /// dead letters.
+    pub(super) tenant: Tenant,
     pub(super) env: Arc<Env>,
     pub(super) leader: Mutex<ShareLeader>,
     /// The partitions that a fetch is reading. Other fetches skip them, because a second read would
@@ -37,9 +41,10 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) fn new(env: Arc<Env>, id: &str) -> Group {
+    pub(super) fn new(env: Arc<Env>, id: &str, tenant: Tenant) -> Group {
         Group {
             id: id.to_owned(),
+            tenant,
             env,
             leader: Mutex::default(),
             reading: Mutex::default(),

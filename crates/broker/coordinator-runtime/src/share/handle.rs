@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use futures::{FutureExt, future::join_all};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 use ottla_broker::BrokerHandle;
+use ottla_budget::{Budget, Tenant, Usage};
 use ottla_coordinator::share::{
     ConnectionId, SessionUpdate, SessionView, ShareError, ShareSessions,
 };
@@ -48,7 +48,7 @@ impl ShareHandle {
                 offsets_topic,
                 config_of,
                 counters: Mutex::default(),
-                decoding: Semaphore::new(1),
+                dead_letter_reads: Budget::new("dead_letter_reads", 1),
             }),
             sessions: Arc::new(Mutex::new(ShareSessions::new(sessions_max))),
             groups: Groups::default(),
@@ -79,7 +79,7 @@ impl ShareHandle {
         request: ShareRequest,
         interrupt: impl Future<Output = ()>,
     ) -> (u64, BTreeMap<PartitionId, PartitionOutcome>) {
-        let group = self.group(group_id);
+        let group = self.group(group_id, &request.tenant);
         (
             group.config().rules.lock_duration_ms,
             Exchange::run(&group, request, interrupt).await,
@@ -120,9 +120,10 @@ impl ShareHandle {
         bounds.collect()
     }
 
-    /// See [`ShareSessions::usage`].
-    pub fn session_usage(&self) -> [ottla_budget::Usage; 2] {
-        self.sessions.lock().usage()
+    /// Returns the usage of `share_sessions`, `share_session_bytes` and `dead_letter_reads`.
+    pub fn usage(&self) -> [Usage; 3] {
+        let [sessions, session_bytes] = self.sessions.lock().usage();
+        [sessions, session_bytes, self.env.dead_letter_reads.usage()]
     }
 
     pub fn metrics(&self) -> ShareMetrics {
@@ -147,12 +148,12 @@ impl ShareHandle {
         metrics
     }
 
-    fn group(&self, id: &str) -> Arc<Group> {
+    fn group(&self, id: &str, tenant: &Tenant) -> Arc<Group> {
         let mut groups = self.groups.lock();
         if let Some(group) = groups.get(id) {
             return Arc::clone(group);
         }
-        let group = Arc::new(Group::new(Arc::clone(&self.env), id));
+        let group = Arc::new(Group::new(Arc::clone(&self.env), id, tenant.clone()));
         groups.insert(id.to_owned(), Arc::clone(&group));
         self.env
             .host

@@ -5,10 +5,11 @@ use std::{error::Error, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::time::Instant;
 use tracing::debug;
 
 use ottla_broker::{Acks, AppendCondition, BrokerHandle, Isolation, ProduceEntry};
+use ottla_budget::Budget;
 use ottla_coordinator::share::{ShareRules, SyncResult, SyncShareState};
 use ottla_metadata::{CreateTopic, Image};
 use ottla_records::BatchHeader;
@@ -148,8 +149,8 @@ pub(super) struct Env {
     pub(super) config_of: ShareConfigOf,
     pub(super) counters: Mutex<ShareCounters>,
     /// Allows one read of failed records at a time, because each read holds a decompressed batch in
-    /// memory.
-    pub(super) decoding: Semaphore,
+    /// memory. Tenants take turns.
+    pub(super) dead_letter_reads: Budget,
 }
 
 impl Env {
