@@ -97,6 +97,7 @@ def test_the_client_list_does_not_name_a_hidden_topic_that_was_requested_by_its_
     alice = node.connect("alice", "by-id")
     alice.call("Metadata", 12, Topics=by_id)
     alice.call("DeleteTopics", 6, Topics=by_id, TimeoutMs=1000)
+    alice.call("DeleteTopics", 6, Topics=by_id * 2, TimeoutMs=1000)
     alice.call("Fetch", 13, **requests.fetch("", topic["TopicId"]))
     clients = alice.succeed("DescribeClients", 1)["Clients"]
     (errors,) = [client["Errors"] for client in clients if client["ClientId"] == "by-id"]

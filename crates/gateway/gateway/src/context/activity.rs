@@ -104,11 +104,14 @@ impl RequestContext {
             return;
         };
         let image = self.image();
-        let by_id = lookup::topic_by_id(&image, site.topic_id).ok();
+        // A request can be invalid before its topic is authorized, and the client must not learn
+        // the name that belongs to an id.
+        let by_id = lookup::topic_by_id(&image, site.topic_id)
+            .ok()
+            .map(|topic| Resource::topic(&topic.name))
+            .filter(|topic| self.allows(Operation::Describe, *topic));
         let name = Some(site.topic).filter(|name| !name.is_empty());
-        let topic = name
-            .or(by_id.map(|topic| topic.name.as_str()))
-            .map(Resource::topic);
+        let topic = name.map(Resource::topic).or(by_id);
         self.add_error(kind, code, topic, site.message);
     }
 
