@@ -41,7 +41,9 @@ pub enum BatchError {
     #[error("batch length {0} is out of bounds")]
     Length(i32),
     /// The batch's offsets are negative, overflow, or are out of order in the log.
-    #[error("invalid base offset {base_offset} or last offset delta {last_offset_delta}")]
+    #[error(
+        "base offset {base_offset} with last offset delta {last_offset_delta} is invalid, or not the expected one"
+    )]
     Offsets {
         base_offset: i64,
         last_offset_delta: i32,

@@ -9,7 +9,7 @@ use std::{
 use ottla_types::{LogGeneration, Offset};
 
 use super::{LogReader, Snapshot};
-use crate::{scan::Corruption, segment::Segment};
+use crate::{names, scan::Corruption, segment::Segment};
 
 /// Where a log is known to be corrupt or to lack a segment (guarantee `corruption-detected`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,8 +130,12 @@ impl LogReader {
         {
             return;
         }
+        let file = self
+            .shared
+            .dir
+            .join(names::segment_file(segment, names::LOG));
         tracing::error!(
-            dir = %self.shared.dir.display(), %segment, position, %offset, %error,
+            file = %file.display(), position, %offset, %error,
             "log is damaged"
         );
         self.shared.damage.store(Some(Arc::new(Damage {
