@@ -312,11 +312,9 @@ impl Session {
         read: ChunkRead,
     ) -> Result<(), ReadError> {
         let cx = source.cx;
-        let marks = read.cleaner_marks;
-        let same_log = cx
-            .log
-            .get()
-            .is_some_and(|log| (log.generation(), log.cleaner_marks()) == (read.generation, marks));
+        let same_log = cx.log.get().filter(|log| {
+            (log.generation(), log.cleaner_marks()) == (read.generation, read.cleaner_marks)
+        });
         if self.subscription != read.subscription || self.next != read.from {
             return Ok(());
         }
@@ -331,11 +329,12 @@ impl Session {
             self.state = state;
             return Ok(());
         };
-        if !same_log {
+        let Some(log) = same_log else {
             // The log was truncated or compacted during the read, so read the chunk again.
             self.advance(cx);
             return Ok(());
-        }
+        };
+        let marks = log.cleaner_marks_to_send(cx.replica.high_watermark());
         let (chunk, next) = read.result?;
         self.settle_throttle(cx, chunk.len());
         let compacted = (read.from < marks.touched).then_some(Compacted {

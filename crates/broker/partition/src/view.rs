@@ -170,7 +170,7 @@ impl View {
             purged_offset: self
                 .reader
                 .as_ref()
-                .map_or(Offset::ZERO, |reader| reader.cleaner_marks().purged),
+                .map_or(Offset::ZERO, |reader| reader.cleaner_marks().known_purged()),
             role: self.role,
             leader_epoch: self.leader_epoch,
             epoch_start_offset: self.epoch_start_offset,

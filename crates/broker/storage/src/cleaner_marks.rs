@@ -5,7 +5,7 @@ use std::path::Path;
 use bytes::{Buf, BufMut};
 
 use ottla_format::{CLEANER_MARKS, FormatError, HEADER_BYTES};
-use ottla_types::{Offset, WallClockMs};
+use ottla_types::{Level, Offset, WallClockMs};
 
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
@@ -17,7 +17,9 @@ const BODY_BYTES: usize = 4 * 8;
 
 /// How far a log is compacted: `purged <= clean <= touched`, all zero if it never was.
 ///
-/// On a follower that is copying a compacted log, these offsets may lie beyond the log end.
+/// On a follower that is copying a compacted log, these offsets may lie beyond the log end. After
+/// their file was lost, `purged` is a guess on the safe side, and exceeds `clean` until the log is
+/// compacted again. Followers inherit that guess.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanerMarks {
     /// Expired tombstones and transaction markers may be missing below this offset.
@@ -30,19 +32,65 @@ pub struct CleanerMarks {
 }
 
 impl CleanerMarks {
+    /// Returns the marks to assume for a log that ends at `end`, if their file is lost.
+    pub(crate) fn assumed_below(end: Offset) -> CleanerMarks {
+        CleanerMarks {
+            purged: end,
+            clean: Offset::ZERO,
+            touched: end,
+        }
+    }
+
+    fn is_assumed(self) -> bool {
+        self.purged > self.clean
+    }
+
+    /// Returns `purged` without the part that is only assumed.
+    pub fn known_purged(self) -> Offset {
+        self.purged.min(self.clean)
+    }
+
+    /// Returns the marks that may be stored or sent at this feature level. Releases before level 4
+    /// rely on `purged <= clean`.
+    pub(crate) fn at_level(self, level: Level) -> CleanerMarks {
+        let purged = match level >= Level::V4 {
+            true => self.purged,
+            false => self.known_purged(),
+        };
+        CleanerMarks { purged, ..self }
+    }
+
     /// Returns whether a log with these marks, ending at `end`, may hold a value whose tombstone
     /// the `source` replica has already removed. Replicating from `source` would resurrect that
     /// key.
     pub(crate) fn may_miss_tombstones(self, end: Offset, source: CleanerMarks) -> bool {
-        source.purged > end.max(self.clean)
+        self.purged_on(source) > end.max(self.clean)
+    }
+
+    /// Returns whether the `source` replica may have removed a transaction marker from `end` on.
+    pub(crate) fn may_miss_markers(self, end: Offset, source: CleanerMarks) -> bool {
+        self.purged_on(source) > end
+    }
+
+    /// Returns the `purged` of `source` that counts for this log. An assumption that this log has
+    /// inherited does not, or its copy would start again after every batch.
+    fn purged_on(self, source: CleanerMarks) -> Offset {
+        match source.purged <= self.purged {
+            true => source.known_purged(),
+            false => source.purged,
+        }
     }
 
     /// Returns this log's compaction marks after it replicates from `source`, starting at `end`.
     pub(crate) fn continued_from(self, end: Offset, source: CleanerMarks) -> CleanerMarks {
         let inherit = |own: Offset, other: Offset| if other > end { own.max(other) } else { own };
         let clean = self.clean.min(source.clean.max(end));
+        let purged = inherit(self.purged, source.purged);
         CleanerMarks {
-            purged: inherit(self.purged, source.purged).min(clean),
+            purged: match source.is_assumed() {
+                true => purged,
+                false => purged.min(clean.max(end)),
+            },
             clean,
             touched: inherit(self.touched, source.touched),
         }
@@ -130,10 +178,6 @@ mod tests {
             },
             next_horizon: Some(WallClockMs(4)),
         };
-        ottla_golden::check_bytes(
-            ottla_types::Level::V1,
-            "cleaner-marks",
-            &checkpoint.encode(),
-        );
+        ottla_golden::check_bytes(Level::V1, "cleaner-marks", &checkpoint.encode());
     }
 }

@@ -104,9 +104,6 @@ pub(crate) struct Shared {
     pub(crate) dir: PathBuf,
     /// The corruption found by a read or scrub, if any.
     pub(crate) damage: Arc<ArcSwapOption<Damage>>,
-    /// The log end offset at which `cleaner-marks` was found damaged, or zero. Any tombstone or
-    /// marker below it may have been removed.
-    pub(crate) marks_lost_below: Offset,
     /// The durable contents of the `cleaner-marks` file.
     pub(crate) cleaner: ArcSwap<CleanerCheckpoint>,
     /// Whether the segment list on disk is known to say that `cleaner-marks` exists.

@@ -326,6 +326,14 @@ impl Log {
         self.shared.cleaner.load().marks
     }
 
+    /// Returns the compaction marks that a leader sends to its followers. It does not assume that
+    /// uncommitted records were purged, because an in-sync follower must never discard its log.
+    pub fn cleaner_marks_to_send(&self, high_watermark: Offset) -> CleanerMarks {
+        let marks = self.cleaner_marks().at_level(self.shared.state.level());
+        let purged = marks.purged.min(marks.clean.max(high_watermark));
+        CleanerMarks { purged, ..marks }
+    }
+
     /// Prepares a follower's log for batches from a leader whose compaction marks are `source`.
     /// Returns false if appending them could resurrect a deleted key or skip the marker of an open
     /// transaction: the follower's log must then be discarded and copied again.

@@ -36,7 +36,8 @@ impl<'a> MarksFile<'a> {
             return Ok(true);
         }
         let is_empty = start == end;
-        let may_miss_marker = source.purged > end && producers.unstable.first_open().is_some();
+        let may_miss_marker =
+            own.may_miss_markers(end, source) && producers.unstable.first_open().is_some();
         if may_miss_marker || (!is_empty && own.may_miss_tombstones(end, source)) {
             return Ok(false);
         }

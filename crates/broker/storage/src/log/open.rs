@@ -39,7 +39,7 @@ use super::{
 use crate::{
     aborted::AbortedIndex,
     active::ActiveSegment,
-    cleaner_marks::CleanerCheckpoint,
+    cleaner_marks::{CleanerCheckpoint, CleanerMarks},
     derived::DerivedFiles,
     dir_state::{Submitted, check_partition_read},
     epoch_cache::EpochEnd,
@@ -390,7 +390,9 @@ impl OpenLog {
         log.rebuild().restore(&listing.listed)?;
         known_ends.for_each(|end| log.rebuild().check_epoch_before(end));
         // The list must not describe records that recovery has removed, and that may be written again.
-        let is_list_outdated = listing.listed.epochs_end > log_end_offset;
+        // If it was lost, it must say again that the log has compaction marks.
+        let is_list_outdated = listing.listed.epochs_end > log_end_offset
+            || (log.shared.must_list_cleaner_marks() && !listing.listed.has_cleaner_marks);
         if is_list_outdated {
             log.derived.clear_segment_list(&log.shared)?;
         }
@@ -466,17 +468,14 @@ impl OpenLog {
             .collect();
         let cleaner = self.checkpointed.cleaner.unwrap_or_else(|| {
             let dir = self.dir.display();
-            tracing::error!(%dir, "cleaner-marks is damaged, the whole log counts as dirty");
-            let mut assumed = CleanerCheckpoint::default();
-            assumed.marks.touched = recovered.active.end().offset;
-            assumed
+            tracing::error!(%dir, "cleaner-marks is damaged or missing, the whole log counts as dirty");
+            CleanerCheckpoint {
+                marks: CleanerMarks::assumed_below(recovered.active.end().offset),
+                next_horizon: None,
+            }
         });
         Shared {
             are_marks_listed: false.into(),
-            marks_lost_below: self
-                .checkpointed
-                .cleaner
-                .map_or(cleaner.marks.touched, |_| Offset::ZERO),
             cleaner: ArcSwap::from_pointee(cleaner),
             snapshot: ArcSwap::from_pointee(Snapshot::new(generation, segments, log_start_offset)),
             log_start_offset: AtomicI64::new(log_start_offset.get()),

@@ -92,7 +92,7 @@ impl<'a> Rebuild<'a> {
         let aborted = &self.log.shared.aborted;
         aborted.replace(Offset::ZERO..start.offset, stored.unwrap_or_default());
         // A flush that overlapped a segment swap may have written entries of removed markers.
-        aborted.remove(Offset::ZERO..self.log.cleaner_marks().purged);
+        aborted.remove(Offset::ZERO..self.log.cleaner_marks().known_purged());
         self.replay_from(start, is_index_valid)
     }
 

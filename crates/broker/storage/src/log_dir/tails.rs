@@ -157,7 +157,7 @@ impl LogDir {
         if tail.cleaner_marks.touched > start {
             // Without these marks, the gaps that compaction has left would count as damage.
             let checkpoint = CleanerCheckpoint {
-                marks: tail.cleaner_marks,
+                marks: tail.cleaner_marks.at_level(state.level()),
                 next_horizon: None,
             };
             state.replace_file(&dir.join(names::CLEANER_MARKS), &checkpoint.encode())?;

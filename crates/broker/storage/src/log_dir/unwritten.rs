@@ -217,7 +217,6 @@ impl LogDir {
             dir: self.path().to_owned(),
             damage: Arc::default(),
             origin: None,
-            marks_lost_below: offset,
             are_marks_listed: false.into(),
             cleaner: ArcSwap::default(),
             aborted: Default::default(),

@@ -29,13 +29,11 @@ impl Shared {
         let before = **self.cleaner.load();
         let mut after = before;
         change(&mut after);
-        // If the marks file was lost, assume that tombstones were purged, but only up to the clean
-        // offset. Otherwise a re-replicating follower would restart after every batch.
-        let assumed = self.marks_lost_below.min(after.marks.clean);
-        after.marks.purged = after.marks.purged.max(assumed);
         if after != before {
+            let marks = after.marks.at_level(self.state.level());
+            let file = CleanerCheckpoint { marks, ..after }.encode();
             self.state
-                .replace_file(&self.dir.join(names::CLEANER_MARKS), &after.encode())?;
+                .replace_file(&self.dir.join(names::CLEANER_MARKS), &file)?;
             self.state.sync_dir(&self.dir)?;
             self.cleaner.store(Arc::new(after));
         }
@@ -52,7 +50,7 @@ impl Shared {
     /// Notes in the segment list that the log has compaction marks, so that a start notices if their
     /// file is gone (ADR 73). Returns whether the list now says so. The caller syncs the directory.
     pub(crate) fn list_cleaner_marks(&self) -> Result<bool, DiskError> {
-        if !self.has_cleaner_marks() || self.state.level() < SEGMENT_LIST.level {
+        if !self.must_list_cleaner_marks() {
             return Ok(false);
         }
         let mut list = SegmentList::read(&*self.state.files, &self.dir);
@@ -61,6 +59,10 @@ impl Shared {
                 .replace_file(&self.dir.join(names::SEGMENT_LIST), &list.encode())?;
         }
         Ok(true)
+    }
+
+    pub(crate) fn must_list_cleaner_marks(&self) -> bool {
+        self.has_cleaner_marks() && self.state.level() >= SEGMENT_LIST.level
     }
 
     pub(crate) fn has_cleaner_marks(&self) -> bool {

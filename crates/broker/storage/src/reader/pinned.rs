@@ -28,7 +28,6 @@ impl LogReader {
             state: Arc::clone(&live.state),
             dir: live.dir.clone(),
             damage: Arc::clone(&live.damage),
-            marks_lost_below: live.marks_lost_below,
             are_marks_listed: false.into(),
             aborted: AbortedIndex::default(),
             epochs: Arc::clone(&live.epochs),

@@ -57,13 +57,13 @@ impl Checker<'_> {
         highest.purged = highest.purged.max(marks.purged.get());
         highest.touched = highest.touched.max(touched);
         highest.lost_replacements |= touched > self.checks.losses.counted_up_to(id, node);
-        if ![
-            marks.purged.get(),
-            marks.clean.get(),
-            touched,
-            highest.high_watermark,
-        ]
-        .is_sorted()
+        // Only a replica that has lost its marks assumes more than it knows, and those that copy it.
+        let purged_max = match self.nodes.iter().any(|node| node.has_lost_cleaner_marks) {
+            true => marks.touched,
+            false => marks.clean,
+        };
+        if marks.purged > purged_max
+            || ![marks.clean.get(), touched, highest.high_watermark].is_sorted()
         {
             found.push(Violation::new(
                 "compaction-keeps-latest",

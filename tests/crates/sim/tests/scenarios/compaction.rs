@@ -3,7 +3,7 @@
 use ottla_broker::Acks;
 use ottla_mutants::Mutant;
 use ottla_records::BatchBuilder;
-use ottla_sim::{Feature, SECOND, Scenario, built_batch};
+use ottla_sim::{Cluster, Feature, SECOND, Scenario, built_batch};
 
 use crate::corruption::wait_for_repair;
 
@@ -104,5 +104,50 @@ fn a_replica_with_a_changed_index_entry_next_to_a_gap_is_repaired() {
             cluster.start(2);
             cluster.broker(2).scrub();
             wait_for_repair(cluster, 2);
+        });
+}
+
+#[test]
+fn a_replica_that_returns_to_a_leader_with_damaged_compaction_marks_keeps_no_deleted_value() {
+    const DELETED: &[u8] = b"a value whose tombstone expires";
+    let write = |cluster: &mut Cluster, value: Option<&[u8]>| {
+        let id = cluster.partition();
+        let mut builder = BatchBuilder::new(1);
+        builder.push(1, Some(b"deleted"), value, &[]);
+        cluster
+            .try_produce(1, built_batch(id, builder), Acks::All)
+            .unwrap();
+        cluster.produce_many(id, 30);
+        cluster.run_for(5 * SECOND);
+    };
+    Scenario::default()
+        .with(Feature::Compaction)
+        .tune(|params| {
+            let config = &mut params.compaction.as_mut().unwrap().config;
+            config.delete_retention_ms = 100;
+        })
+        .run(|cluster| {
+            let id = cluster.partition();
+            write(cluster, Some(DELETED));
+            cluster.kill(3);
+            write(cluster, None);
+            cluster.stop(1);
+            let marks = cluster.files(1, "t-0/cleaner-marks");
+            cluster.flip_bit(1, &marks[0], 10);
+            // The replica returns before the leader's next compaction pass.
+            cluster.configure(1, |config| config.cleaner.as_mut().unwrap().threads = 0);
+            cluster.start(1);
+            cluster.wait_for_isr(id, &[1, 2]);
+            cluster.elect(id, 1);
+            cluster.start(3);
+            cluster.wait_in_sync(id);
+            for path in cluster.files(3, "/t-0/") {
+                let bytes = cluster.disk(3, 0).files.content(&path).unwrap();
+                let has_value = bytes.windows(DELETED.len()).any(|part| part == DELETED);
+                assert!(!has_value, "{}", path.display());
+            }
+            cluster.stop(1);
+            cluster.configure(1, |_| {});
+            cluster.start(1);
         });
 }

@@ -171,3 +171,16 @@ fn removed_compaction_marks_are_noticed_after_a_pass_that_a_crash_had_interrupte
         }
     }
 }
+
+#[test]
+fn compaction_marks_that_are_removed_after_the_segment_list_count_as_damaged() {
+    let compacted = purged();
+    let mut files = compacted.files.after_kill();
+    for name in [crate::names::SEGMENT_LIST, crate::names::CLEANER_MARKS] {
+        let path = compacted.partition_dir().join(name);
+        files.damage(&path, crate::testing::FileDamage::Remove);
+        let restarted = TestLog::open(files, compacted.log.config().clone());
+        assert!(restarted.log.cleaner_marks().touched >= compacted.log.cleaner_marks().touched);
+        files = restarted.files.after_kill();
+    }
+}
