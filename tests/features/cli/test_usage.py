@@ -136,6 +136,7 @@ def test_bash_completes_commands_topics_and_groups(cli: Cli, tmp_path: Path) -> 
 
 def test_the_spellings_of_rpk_and_kcat_get_a_tip(cli: Cli) -> None:
     contains(cli.run("topic consume t", code=2).err, ["tip: use `ottla consume TOPIC`"], "rpk")
+    contains(cli.run("-G billing t", code=2).err, ["`ottla consume TOPIC -g GROUP`"], "kcat")
     contains(cli.run("-C -t t", code=2).err, ["tip: kcat's"], "kcat")
 
 

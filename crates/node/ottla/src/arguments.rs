@@ -111,7 +111,7 @@ pub(crate) enum Command {
 const COMPLETION_EXAMPLES: &str = "\
 Examples:
   source <(ottla completion bash)
-  source <(ottla completion zsh)
+  autoload -Uz compinit && compinit && source <(ottla completion zsh)
   ottla completion fish | source
 
 Put the line into your shell's startup file. It also completes the names of topics, groups and \

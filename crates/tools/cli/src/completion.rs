@@ -19,6 +19,14 @@ use crate::{
 const VARIABLE: &str = "OTTLA_COMPLETE";
 /// How long a Tab may wait for the cluster.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// Leaves a word that starts with `~` to zsh. The script of clap_complete 4.6 would quote the `~`,
+/// so that the completed path no longer names the file.
+const ZSH_HOME_PATHS: &str = "
+function _ottla() {
+    if [[ $PREFIX == '~'* ]]; then _files; else _clap_dynamic_completer_ottla; fi
+}
+compdef _ottla ottla
+";
 
 /// If a completion script started this process, prints the completions for the command line that
 /// `root` defines, and exits. Call this before any thread is started.
@@ -35,7 +43,11 @@ pub fn write_completion_script(shell: Shell, out: &mut dyn io::Write) -> io::Res
     let shells = Shells::builtins();
     let completer = shells.completer(&shell.to_string());
     let completer = completer.ok_or_else(|| io::Error::other("this shell is not supported"))?;
-    completer.write_registration(VARIABLE, "ottla", "ottla", "ottla", out)
+    completer.write_registration(VARIABLE, "ottla", "ottla", "ottla", out)?;
+    match shell {
+        Shell::Zsh => out.write_all(ZSH_HOME_PATHS.as_bytes()),
+        _ => Ok(()),
+    }
 }
 
 #[derive(Clone, Copy)]

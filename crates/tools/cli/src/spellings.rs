@@ -28,9 +28,10 @@ const BROKERS: &str = "-b names the brokers";
 
 #[rustfmt::skip]
 const TIPS: &[Tip] = &[
-    tip("", "-P -C -G -L -t -b", "kcat's -P, -C and -L are `ottla produce TOPIC`, `ottla consume TOPIC` and `ottla topic list`; -b follows the command"),
+    tip("", "-P -C -L -t -b", "kcat's -P, -C and -L are `ottla produce TOPIC`, `ottla consume TOPIC` and `ottla topic list`; -b follows the command"),
+    tip("", "-G", "kcat's -G is `ottla consume TOPIC -g GROUP`"),
     tip("topic", "produce", "use `ottla produce TOPIC`"),
-    tip("topic", "consume", "use `ottla consume TOPIC`"),
+    tip("topic", "consume", "use `ottla consume TOPIC`, with --from-beginning to start where rpk does"),
     tip("topic", "ls", "use `ottla topic list`"),
     tip("topic", "add-partitions", "use `ottla topic alter TOPIC --partitions TOTAL`"),
     tip("topic", "alter-config", "use `ottla config set topic/TOPIC KEY=VALUE`"),
