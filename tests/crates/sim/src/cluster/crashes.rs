@@ -128,6 +128,16 @@ impl World {
         let at = &mut self.nodes[node];
         at.exact_recovery |= at.recovered;
         at.all_disks_mut().for_each(Disk::release);
+        // A power cut that is still to come hits the next start, on all disks at once.
+        let counted = at
+            .all_disks_mut()
+            .find(|disk| disk.faults.calls_left.is_some())
+            .map(|disk| disk.files.clone());
+        for disk in at.all_disks_mut() {
+            if disk.faults.loses_power_with.is_some() {
+                disk.change_faults(|faults| faults.loses_power_with.clone_from(&counted));
+            }
+        }
         let pause = self.rng.between(50, 1_000) * MS;
         self.start_later(node, pause);
     }
