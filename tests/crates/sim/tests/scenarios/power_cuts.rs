@@ -71,7 +71,8 @@ fn a_record_that_is_synced_only_in_the_journal_survives_a_power_loss() {
 #[test]
 fn a_record_survives_although_a_power_loss_undoes_the_roll_of_its_segment() {
     single_node()
-        .repeat(4)
+        // Few power losses keep the later change of a directory and undo the earlier one.
+        .repeat(24)
         .catches(Mutant::RolledSegmentNotReplayed)
         .catches(Mutant::DirectoryChangesAssumedInOrder)
         .run(|cluster| {
