@@ -9,7 +9,7 @@
 //! The two streams are not ordered relative to each other. A session therefore sends no records on
 //! the live stream while it has unacknowledged records on the catch-up stream.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{collections::VecDeque, io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
@@ -334,8 +334,10 @@ impl Session {
             self.advance(cx);
             return Ok(());
         };
-        let marks = log.cleaner_marks_to_send(cx.replica.high_watermark());
         let (chunk, next) = read.result?;
+        let marks = log
+            .cleaner_marks_to_send(&chunk, cx.replica.high_watermark())
+            .map_err(|error| ReadError::Io(io::Error::other(error)))?;
         self.settle_throttle(cx, chunk.len());
         let compacted = (read.from < marks.touched).then_some(Compacted {
             from: read.from,

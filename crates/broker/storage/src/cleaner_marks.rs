@@ -5,6 +5,7 @@ use std::path::Path;
 use bytes::{Buf, BufMut};
 
 use ottla_format::{CLEANER_MARKS, FormatError, HEADER_BYTES};
+use ottla_records::BatchHeader;
 use ottla_types::{Level, Offset, WallClockMs};
 
 use crate::dir_state::check_partition_read;
@@ -39,6 +40,11 @@ impl CleanerMarks {
             clean: Offset::ZERO,
             touched: end,
         }
+    }
+
+    /// Returns whether compaction has removed records from `batch` although these marks deny it.
+    pub(crate) fn are_contradicted_by(self, batch: &BatchHeader) -> bool {
+        batch.lacks_records() && batch.next_offset() > self.touched
     }
 
     fn is_assumed(self) -> bool {

@@ -308,6 +308,11 @@ impl BatchHeader {
         self.last_offset().next()
     }
 
+    /// Returns whether the batch has fewer records than offsets, which only compaction causes.
+    pub const fn lacks_records(&self) -> bool {
+        self.record_count <= self.last_offset_delta
+    }
+
     /// Returns the partition leader epoch, or `None` if it is not set.
     pub const fn leader_epoch(&self) -> Option<LeaderEpoch> {
         LeaderEpoch::new(self.partition_leader_epoch)

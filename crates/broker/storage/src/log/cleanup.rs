@@ -326,12 +326,21 @@ impl Log {
         self.shared.cleaner.load().marks
     }
 
-    /// Returns the compaction marks that a leader sends to its followers. It does not assume that
-    /// uncommitted records were purged, because an in-sync follower must never discard its log.
-    pub fn cleaner_marks_to_send(&self, high_watermark: Offset) -> CleanerMarks {
+    /// Returns the compaction marks that a leader sends to a follower with `batches`, which it has read
+    /// from this log. It does not assume that uncommitted records were purged, because an in-sync
+    /// follower must never discard its log.
+    ///
+    /// # Errors
+    /// Fails if the batches show that the marks were lost, and new ones cannot be written.
+    pub fn cleaner_marks_to_send(
+        &self,
+        batches: &[u8],
+        high_watermark: Offset,
+    ) -> Result<CleanerMarks, DiskError> {
+        self.marks_file().reconcile_with(batches)?;
         let marks = self.cleaner_marks().at_level(self.shared.state.level());
         let purged = marks.purged.min(marks.clean.max(high_watermark));
-        CleanerMarks { purged, ..marks }
+        Ok(CleanerMarks { purged, ..marks })
     }
 
     /// Prepares a follower's log for batches from a leader whose compaction marks are `source`.

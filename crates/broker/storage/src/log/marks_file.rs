@@ -1,6 +1,7 @@
-//! The writer's changes to a log's compaction marks: after a truncation, and when it replicates
-//! from a compacted leader (ADR 13).
+//! The writer's changes to a log's compaction marks: after a truncation, when it replicates from a
+//! compacted leader, and when its own batches contradict them (ADR 13).
 
+use ottla_records::batches;
 use ottla_types::{Offset, WallClockMs};
 
 use crate::cleaner_marks::{CleanerCheckpoint, CleanerMarks};
@@ -69,6 +70,17 @@ impl<'a> MarksFile<'a> {
             return Ok(());
         }
         self.update(|checkpoint| checkpoint.marks = checkpoint.marks.limited_to(end))
+    }
+
+    /// Raises the marks if one of the batches in `bytes` contradicts them.
+    pub(super) fn reconcile_with(self, bytes: &[u8]) -> Result<(), DiskError> {
+        let marks = self.marks();
+        let mut read = batches(bytes).map_while(Result::ok);
+        if !read.any(|(header, _)| marks.are_contradicted_by(&header)) {
+            return Ok(());
+        }
+        let assume = || self.shared.assume_cleaner_marks();
+        self.derived.while_current(None, assume).unwrap_or(Ok(()))
     }
 
     #[inline]

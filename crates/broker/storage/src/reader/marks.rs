@@ -38,12 +38,26 @@ impl Shared {
             self.cleaner.store(Arc::new(after));
         }
         // Also for unchanged marks, because a crash or a full disk can end an earlier call here.
-        if !self.are_marks_listed.load(Ordering::Relaxed) && self.list_cleaner_marks()? {
+        if !self.has_cleaner_marks() {
+            self.are_marks_listed.store(false, Ordering::Relaxed);
+        } else if !self.are_marks_listed.load(Ordering::Relaxed) && self.list_cleaner_marks()? {
             self.state.sync_dir(&self.dir)?;
             self.are_marks_listed.store(true, Ordering::Relaxed);
-        } else if !self.has_cleaner_marks() {
-            self.are_marks_listed.store(false, Ordering::Relaxed);
         }
+        Ok(())
+    }
+
+    /// Assumes the marks of a lost file, for a log whose batches show more compaction than its marks.
+    /// Such a log has lost its segment list too, or was compacted by Kafka. The caller holds the same
+    /// lock as for [`Shared::update_cleaner_checkpoint`].
+    pub(crate) fn assume_cleaner_marks(&self) -> Result<(), DiskError> {
+        let end = self.snapshot.load().log_end_offset();
+        self.update_cleaner_checkpoint(|CleanerCheckpoint { marks, .. }| {
+            marks.purged = marks.purged.max(end);
+            marks.touched = marks.touched.max(end);
+        })?;
+        tracing::warn!(dir = %self.dir.display(), below = %end,
+            "the log is compacted further than cleaner-marks says, so tombstones may have been removed");
         Ok(())
     }
 

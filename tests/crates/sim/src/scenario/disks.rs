@@ -209,6 +209,13 @@ impl Cluster {
         self.world.nodes[node(broker)].on_file_damaged(path, at);
     }
 
+    /// Removes a file from a stopped broker's first disk.
+    pub fn remove_file(&mut self, broker: i32, path: &Path) {
+        self.tamper(broker);
+        self.disk(broker, 0).files.damage(path, FileDamage::Remove);
+        self.world.nodes[node(broker)].on_file_damaged(path, 0);
+    }
+
     fn find_batch(&self, broker: i32, id: PartitionId, offset: i64) -> Option<CorruptBatch> {
         let (disk, dir) =
             self.world.nodes[node(broker)].find_log(&self.world.controllers.topic_name(id)?, id)?;

@@ -109,6 +109,25 @@ fn a_replica_with_a_changed_index_entry_next_to_a_gap_is_repaired() {
 
 #[test]
 fn a_replica_that_returns_to_a_leader_with_damaged_compaction_marks_keeps_no_deleted_value() {
+    miss_tombstone_while_leader_loses_marks(|cluster| {
+        let marks = cluster.files(1, "t-0/cleaner-marks");
+        cluster.flip_bit(1, &marks[0], 10);
+    });
+}
+
+#[test]
+fn a_replica_that_returns_to_a_leader_without_marks_and_segment_list_keeps_no_deleted_value() {
+    miss_tombstone_while_leader_loses_marks(|cluster| {
+        for name in ["t-0/cleaner-marks", "t-0/ottla-segments"] {
+            let paths = cluster.files(1, name);
+            cluster.remove_file(1, &paths[0]);
+        }
+    });
+}
+
+/// Broker 3 misses a tombstone that expires. `damage` then changes the files of broker 1, which
+/// leads when broker 3 returns.
+fn miss_tombstone_while_leader_loses_marks(damage: fn(&mut Cluster)) {
     const DELETED: &[u8] = b"a value whose tombstone expires";
     let write = |cluster: &mut Cluster, value: Option<&[u8]>| {
         let id = cluster.partition();
@@ -132,8 +151,7 @@ fn a_replica_that_returns_to_a_leader_with_damaged_compaction_marks_keeps_no_del
             cluster.kill(3);
             write(cluster, None);
             cluster.stop(1);
-            let marks = cluster.files(1, "t-0/cleaner-marks");
-            cluster.flip_bit(1, &marks[0], 10);
+            damage(cluster);
             // The replica returns before the leader's next compaction pass.
             cluster.configure(1, |config| config.cleaner.as_mut().unwrap().threads = 0);
             cluster.start(1);

@@ -9,10 +9,8 @@ fn copy_batch(leader: &TestLog, follower: &mut TestLog) -> bool {
     let from = follower.log.log_end_offset();
     let to = leader.log.log_end_offset();
     let (batch, _) = leader.log.reader().read(from, to, 0, true).unwrap();
-    let accepted = follower
-        .log
-        .continue_from(leader.log.cleaner_marks())
-        .unwrap();
+    let marks = leader.log.cleaner_marks_to_send(&batch, to).unwrap();
+    let accepted = follower.log.continue_from(marks).unwrap();
     if accepted {
         follower.log.append_as_follower(&[batch], NOW).unwrap();
     }
@@ -183,4 +181,50 @@ fn compaction_marks_that_are_removed_after_the_segment_list_count_as_damaged() {
         assert!(restarted.log.cleaner_marks().touched >= compacted.log.cleaner_marks().touched);
         files = restarted.files.after_kill();
     }
+}
+
+/// Restarts a log without the two files that show it to be compacted.
+fn without_marks_and_segment_list(rig: &TestLog) -> TestLog {
+    let files = rig.files.after_kill();
+    for name in [crate::names::SEGMENT_LIST, crate::names::CLEANER_MARKS] {
+        let path = rig.partition_dir().join(name);
+        files.damage(&path, crate::testing::FileDamage::Remove);
+    }
+    TestLog::open(files, rig.log.config().clone())
+}
+
+#[test]
+fn the_batches_show_that_a_log_without_marks_and_segment_list_was_compacted() {
+    let leaves_gap: &[&str] = &["gone", "kept=1"];
+    let leaves_smaller_batch: &[&str] = &["gone kept=1"];
+    for (batches, has_pass) in [
+        (leaves_gap, true),
+        (leaves_smaller_batch, true),
+        (leaves_smaller_batch, false),
+    ] {
+        let mut leader = compacted(EAGER);
+        let mut follower = compacted(EAGER);
+        leader.put("gone=1 other=1");
+        copy_all(&leader, &mut follower);
+        batches.iter().for_each(|records| leader.put(records));
+        leader.clean(10).unwrap();
+        leader.clean(10 + RETENTION_MS).unwrap();
+        let mut leader = without_marks_and_segment_list(&leader);
+        if has_pass {
+            leader.clean(20 + RETENTION_MS).unwrap();
+        }
+        assert!(!copy_batch(&leader, &mut follower), "{batches:?}");
+        follower.log.truncate_fully_and_start_at(offset(0)).unwrap();
+        copy_all(&leader, &mut follower);
+        assert_eq!(follower.records(), leader.records());
+    }
+}
+
+#[test]
+fn a_log_without_marks_and_segment_list_that_lacks_no_record_assumes_nothing() {
+    let mut leader = without_marks_and_segment_list(&uncompacted());
+    copy_all(&leader, &mut compacted(EAGER));
+    leader.clean(10).unwrap();
+    copy_all(&leader, &mut compacted(EAGER));
+    assert_eq!(leader.log.cleaner_marks().purged, offset(0));
 }
