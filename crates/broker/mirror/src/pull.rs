@@ -54,8 +54,8 @@ struct Cursor {
     overlaps: bool,
     /// The producers with recent non-transactional batches. `None` if the topic is not compacted.
     plain: Option<PlainProducers>,
-    /// Whether a fetch in this leader epoch has reached the source's high watermark. No earlier
-    /// leader of the copy has fetched the records that follow.
+    /// Whether a fetch in this leader epoch has reached the end of the source's committed records.
+    /// No earlier leader of the copy has fetched the records that follow.
     has_caught_up: bool,
 }
 
@@ -78,6 +78,14 @@ impl Cursor {
     fn may_have_other_origin(&self, batch: &BatchHeader, source_epoch: Option<i32>) -> bool {
         let batch_epoch = batch.leader_epoch().map(LeaderEpoch::get);
         self.plain.is_some() && !self.has_caught_up && batch_epoch < source_epoch
+    }
+
+    /// Notes a fetch that has reached the source's high watermark, with a last batch of `last_epoch`
+    /// if it had any. The high watermark of a new leader can lag behind that of the previous one
+    /// (KIP-207), so it counts only once it covers a batch of the new leader's own epoch.
+    fn on_high_watermark_reached(&mut self, last_epoch: Option<i32>, source_epoch: Option<i32>) {
+        let last_epoch = last_epoch.or(self.position.last_epoch);
+        self.has_caught_up |= source_epoch.is_some() && last_epoch >= source_epoch;
     }
 }
 
@@ -465,7 +473,7 @@ pub(crate) fn is_same_batch(own: &BatchHeader, theirs: &BatchHeader) -> bool {
     let is_rewritten = own.attributes != theirs.attributes
         || own.record_count != theirs.record_count
         || own.attributes.has_delete_horizon()
-        || own.record_count <= own.last_offset_delta;
+        || own.lacks_records();
     identity(own) == identity(theirs) && (own.crc == theirs.crc || is_rewritten)
 }
 
@@ -509,7 +517,7 @@ async fn append(
             ));
         }
         let was_compacted = header.first_offset() > next
-            || header.record_count <= header.last_offset_delta
+            || header.lacks_records()
             || cursor
                 .plain
                 .as_mut()
@@ -519,16 +527,17 @@ async fn append(
         }
         pulled.may_differ |= was_compacted || cursor.may_have_other_origin(&header, source_epoch);
         next = header.next_offset();
-        last_epoch = header.leader_epoch().or(last_epoch);
+        last_epoch = header.leader_epoch().map(LeaderEpoch::get).or(last_epoch);
         bytes += header.size_bytes();
         pulled.batch_count += 1;
         pulled.records += u64::from(header.record_count.unsigned_abs());
     }
-    let reaches_end = next.get() >= log.high_watermark;
-    // If the append fails, the caller drops the cursor.
-    cursor.has_caught_up |= reaches_end;
-    if let Some(plain) = cursor.plain.as_mut().filter(|_| reaches_end) {
-        *plain = PlainProducers::default();
+    if next.get() >= log.high_watermark {
+        // If the append fails, the caller drops the cursor.
+        cursor.on_high_watermark_reached(last_epoch, source_epoch);
+        if let Some(plain) = &mut cursor.plain {
+            *plain = PlainProducers::default();
+        }
     }
     if cursor.is_in_doubt() {
         forget_success(&mut cx.fetches.lock(), id);
@@ -544,9 +553,7 @@ async fn append(
     let end = cx.broker.import(id, Import::Pulled(Box::new(pulled))).await;
     let end = end.map_err(|reason| Fault::Failing(format!("cannot append: {reason}")))?;
     cursor.position.offset = next.get();
-    cursor.position.last_epoch = last_epoch
-        .map(LeaderEpoch::get)
-        .or(cursor.position.last_epoch);
+    cursor.position.last_epoch = last_epoch.or(cursor.position.last_epoch);
     cursor.appended.push_back(next);
     Ok(end == next)
 }
@@ -595,30 +602,48 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_a_compacted_backlog_from_an_earlier_source_leader_may_have_another_origin() {
-        let mut builder = BatchBuilder::new(0);
-        builder.push(0, Some(b"key"), None, &[]);
-        let mut batch = builder.build();
-        stamp(&mut batch, Offset::ZERO, LeaderEpoch::new(4).unwrap());
-        let header = BatchHeader::parse(&batch).unwrap();
-        let cursor = |is_compacted: bool, has_caught_up| Cursor {
+    fn cursor(is_compacted: bool) -> Cursor {
+        Cursor {
             leader_epoch: LeaderEpoch::default(),
             position: LogPosition {
                 partition: TopicPartition::new("t", 0),
                 topic_id: None,
                 offset: 0,
-                last_epoch: None,
+                last_epoch: Some(4),
             },
             appended: VecDeque::new(),
             overlaps: false,
             plain: is_compacted.then(PlainProducers::default),
-            has_caught_up,
-        };
-        assert!(cursor(true, false).may_have_other_origin(&header, Some(5)));
-        assert!(!cursor(true, false).may_have_other_origin(&header, Some(4)));
-        assert!(!cursor(true, true).may_have_other_origin(&header, Some(5)));
-        assert!(!cursor(false, false).may_have_other_origin(&header, Some(5)));
+            has_caught_up: false,
+        }
+    }
+
+    fn batch_of_epoch(epoch: i32) -> BatchHeader {
+        let mut builder = BatchBuilder::new(0);
+        builder.push(0, Some(b"key"), None, &[]);
+        let mut batch = builder.build();
+        stamp(&mut batch, Offset::ZERO, LeaderEpoch::new(epoch).unwrap());
+        BatchHeader::parse(&batch).unwrap()
+    }
+
+    #[test]
+    fn only_a_compacted_backlog_from_an_earlier_source_leader_may_have_another_origin() {
+        let batch = batch_of_epoch(4);
+        assert!(cursor(true).may_have_other_origin(&batch, Some(5)));
+        assert!(!cursor(true).may_have_other_origin(&batch, Some(4)));
+        assert!(!cursor(false).may_have_other_origin(&batch, Some(5)));
+    }
+
+    #[test]
+    fn a_backlog_ends_only_at_a_high_watermark_that_the_source_leader_has_advanced_itself() {
+        let mut cursor = cursor(true);
+        for last_epoch in [None, Some(4)] {
+            cursor.on_high_watermark_reached(last_epoch, Some(5));
+            assert!(cursor.may_have_other_origin(&batch_of_epoch(4), Some(5)));
+        }
+        cursor.on_high_watermark_reached(Some(5), Some(5));
+        cursor.on_high_watermark_reached(None, Some(6));
+        assert!(!cursor.may_have_other_origin(&batch_of_epoch(5), Some(6)));
     }
 
     #[test]
