@@ -43,8 +43,9 @@ impl CleanerMarks {
     }
 
     /// Returns whether compaction has removed records from `batch` although these marks deny it.
+    /// `touched` is inside a batch if the key map of a pass has filled up there.
     pub(crate) fn are_contradicted_by(self, batch: &BatchHeader) -> bool {
-        batch.lacks_records() && batch.next_offset() > self.touched
+        batch.lacks_records() && batch.first_offset() >= self.touched
     }
 
     fn is_assumed(self) -> bool {

@@ -228,3 +228,20 @@ fn a_log_without_marks_and_segment_list_that_lacks_no_record_assumes_nothing() {
     copy_all(&leader, &mut compacted(EAGER));
     assert_eq!(leader.log.cleaner_marks().purged, offset(0));
 }
+
+#[test]
+fn a_pass_that_ends_inside_a_batch_is_no_sign_of_lost_marks() {
+    let mut leader = compacted(EAGER);
+    let records = Vec::from_iter((0..40).map(|n| format!("k{}={n}", n / 2)));
+    leader.put(&records.join(" "));
+    let limits = CleanLimits {
+        key_map_bytes: 0,
+        ..LIMITS
+    };
+    while let Some(pass) = leader.begin_pass(after(10), limits) {
+        leader.run_pass(pass).unwrap();
+        copy_all(&leader, &mut compacted(EAGER));
+        assert_eq!(leader.log.cleaner_marks().purged, offset(0));
+    }
+    assert_eq!(leader.records().len(), 20);
+}
