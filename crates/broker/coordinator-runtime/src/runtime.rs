@@ -234,7 +234,10 @@ impl<S: StateMachine> Runtime<S> {
                     self.refresh_roles();
                 }
             }
-            Event::Requests(requests) => {
+            Event::Requests { requests, image } => {
+                if !Arc::ptr_eq(&image, &env.image) {
+                    self.on_image(image);
+                }
                 for request in requests {
                     self.on_request(request);
                 }

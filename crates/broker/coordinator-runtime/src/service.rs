@@ -237,7 +237,8 @@ impl<S: StateMachine> Driver<S> {
                 Some(event)
             }
             count = self.requests.recv_many(&mut requests, STEP_REQUESTS_MAX) => {
-                (count > 0).then_some(Event::Requests(requests))
+                let image = self.broker.image();
+                (count > 0).then_some(Event::Requests { requests, image })
             }
             () = sleep_until(self.clock.instant(wake)) => Some(Event::Time),
         }

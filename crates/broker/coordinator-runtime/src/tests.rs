@@ -108,6 +108,7 @@ impl Call<Ids> for Allocate {
 struct Steps {
     runtime: Runtime<Ids>,
     replica: Arc<Mutex<ReplicaStatus>>,
+    image: Arc<Image>,
     now: Now,
     outbound: Vec<(Ticket, ReplyToken)>,
 }
@@ -134,11 +135,23 @@ impl Steps {
         let mut steps = Steps {
             runtime,
             replica,
+            image: image(LeaderEpoch::ZERO),
             now,
             outbound: Vec::new(),
         };
-        steps.run(Event::Image(image(LeaderEpoch::ZERO)));
+        steps.announce_image();
         steps
+    }
+
+    fn announce_image(&mut self) {
+        self.run(Event::Image(Arc::clone(&self.image)));
+    }
+
+    /// Starts a new leader epoch on the broker, without an event for the runtime.
+    fn elect_again(&mut self) {
+        let epoch = LeaderEpoch::saturating(2);
+        self.replica.lock().leader_epoch = epoch;
+        self.image = image(epoch);
     }
 
     fn run(&mut self, event: Event<Ids>) {
@@ -163,7 +176,10 @@ impl Steps {
 
     fn allocate(&mut self) -> PendingResponse<Vec<u8>, GroupError> {
         let (request, response) = Request::call(Allocate);
-        self.run(Event::Requests(vec![request]));
+        self.run(Event::Requests {
+            requests: vec![request],
+            image: Arc::clone(&self.image),
+        });
         response
     }
 
@@ -203,15 +219,24 @@ fn image(leader_epoch: LeaderEpoch) -> Arc<Image> {
 fn a_completion_reaches_only_the_leadership_that_sent_the_request() {
     let mut steps = Steps::new();
     let mut deposed = steps.allocate();
-    let epoch = LeaderEpoch::saturating(2);
-    steps.replica.lock().leader_epoch = epoch;
-    steps.run(Event::Image(image(epoch)));
+    steps.elect_again();
+    steps.announce_image();
     assert_eq!(deposed.take(), Some(Err(GroupError::NotCoordinator)));
 
     let mut stored = steps.allocate();
     steps.complete(1);
     steps.complete(2);
     assert_eq!(stored.take(), Some(Ok(vec![2])));
+}
+
+#[test]
+fn a_call_that_overtakes_the_event_of_an_image_is_served_with_that_image() {
+    let mut steps = Steps::new();
+    steps.elect_again();
+    let mut stored = steps.allocate();
+    steps.announce_image();
+    steps.complete(1);
+    assert_eq!(stored.take(), Some(Ok(vec![1])));
 }
 
 #[test]

@@ -37,7 +37,12 @@ pub enum Event<S: StateMachine> {
     /// The results of the latest [`Work::Read`], one per partition.
     Replayed(Vec<ReplayResult<S::Record>>),
     /// Requests arrived. The records that they write are batched together.
-    Requests(Vec<Request<S>>),
+    Requests {
+        requests: Vec<Request<S>>,
+        /// The broker's image, loaded after they arrived. A client that has seen a new topic can be
+        /// faster than the wake-up that leads to [`Event::Image`].
+        image: Arc<Image>,
+    },
     /// The runtime's wake-up time was reached.
     Time,
 }

@@ -167,8 +167,10 @@ impl<S: StateMachine> DrivenCoordinator<S> {
         self.requests
             .extend(std::iter::from_fn(|| self.inbox.as_mut()?.try_recv().ok()));
         if !self.requests.is_empty() {
-            self.events
-                .push_back(Event::Requests(std::mem::take(&mut self.requests)));
+            self.events.push_back(Event::Requests {
+                requests: std::mem::take(&mut self.requests),
+                image: self.broker.image(),
+            });
         }
     }
 }
