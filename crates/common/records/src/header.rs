@@ -308,7 +308,8 @@ impl BatchHeader {
         self.last_offset().next()
     }
 
-    /// Returns whether the batch has fewer records than offsets, which only compaction causes.
+    /// Returns whether the batch has fewer records than offsets, as after compaction. No producer's
+    /// batch has.
     pub const fn lacks_records(&self) -> bool {
         self.record_count <= self.last_offset_delta
     }
