@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, TopicPartition
 
 from faults.rolling.release import release_binary
 from faults.rolling.test_rolling import FAULT, TOPIC, restart_node
-from harness import raw, recorded, topics
+from harness import raw, recorded, tagged, topics
 from harness.batches import batch_of
 from harness.cli import Cli
 from harness.console import Console
@@ -95,6 +95,22 @@ def test_clients_see_no_error_during_an_upgrade_a_rollback_and_a_finalization(
         whole.write(lines[: lines.rfind(b"\n") + 1])
     console.step(f"{len(load.acks):,} records, {lines.count(b'begin-transaction'):,} transactions")
     assert not recorded.violations(history)
+
+
+def test_an_idle_log_gets_a_segment_list_after_the_finalization(binary: Path) -> None:
+    """Without the list, the start after a crash would read the whole log."""
+    prompt = {"log.retention.check.interval.ms": "1000"}
+    with OttlaProcesses(release_binary(binary), brokers=1, extra=prompt) as cluster:
+        topics.create(cluster.bootstrap, TOPIC, 1, replicas=1)
+        written = tagged.write(cluster, TOPIC, "before")
+        cluster.stop(1)
+        cluster.launch[1] = Launch(binary=binary)
+        cluster.restart(1)
+        Cli(binary, cluster.bootstrap).run("cluster upgrade")
+        until("the segment list", 30, (cluster.data_dir(1) / f"{TOPIC}-0" / "ottla-segments").exists)
+        cluster.kill(1)
+        cluster.restart(1)
+        assert tagged.read(cluster, TOPIC) == written
 
 
 @pytest.mark.root

@@ -32,6 +32,42 @@ def test_a_key_deleted_while_a_replica_was_away_stays_deleted_when_it_leads(star
     topic.wait_erased(b"customer-7", 2)
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("replicas", [(1, 3, 2), (1, 3)], ids=["returns-as-follower", "returns-as-leader"])
+def test_a_deleted_key_stays_deleted_after_a_broker_has_lost_its_marks_and_its_segment_list(
+    start_cluster: Start, replicas: tuple[int, ...]
+) -> None:
+    cluster = start_cluster(SETTINGS, controllers=1)
+    topic = Topic(cluster, EAGER | {"min.insync.replicas": "1"}, replicas)
+    others = replicas[2:]
+
+    def partition() -> topics.Partition:
+        return until("the metadata", LIMIT_S, lambda: topics.describe(topic.admin, topic.name))[0]
+
+    topic.put([(b"customer-7", b"address"), (b"kept", b"1")], batch=1)
+    cluster.kill(3)
+    topic.put([(b"customer-7", None), (b"counter", b"1")], batch=1)
+    topic.wait_erased(b"customer-7", 1, *others)
+    cluster.stop(1)
+    for name in ("cleaner-marks", "ottla-segments"):
+        (topic.directory(1) / name).unlink()
+    if others:
+        # Broker 1 will adopt the marks of a leader that has compacted beyond its log end.
+        topic.put([(b"counter", b"replaced"), (b"counter", b"2")], batch=1)
+        topic.wait_erased(b"replaced", *others)
+    cluster.reconfigure(1, {"log.cleaner.threads": "0"})
+    cluster.restart(1)
+    until("broker 1 is in sync", LIMIT_S, lambda: 1 in partition().isr)
+    for node in others:
+        cluster.stop(node)
+    until("broker 1 leads", LIMIT_S, lambda: partition().leader == 1)
+    cluster.restart(3)
+    until("broker 3 is in sync", LIMIT_S, lambda: 3 in partition().isr)
+    cluster.stop(1)
+    until("broker 3 leads", LIMIT_S, lambda: partition().leader == 3)
+    assert {key for _, key, _ in topic.read()} == {b"kept", b"counter"}
+
+
 def test_a_damaged_segment_stops_the_cleaning_of_its_partition_only(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=1)
     damaged, healthy = (Topic(cluster, {**EAGER, "cleanup.policy": "delete"}, [1]) for _ in range(2))

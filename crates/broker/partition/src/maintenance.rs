@@ -94,7 +94,7 @@ impl Partition {
         self.has_metadata() && !self.is_preparing()
     }
 
-    /// Rolls the active segment and applies retention as of `time`.
+    /// Rolls the active segment, applies retention as of `time`, and writes a missing segment list.
     pub fn maintain(&mut self, env: &dyn Env, now: Now, time: ClusterTime) {
         if !self.may_apply_policies() {
             return;
@@ -118,6 +118,10 @@ impl Partition {
         {
             let outcome = self.expire(time.timestamp.into(), below);
             self.on_segments_deleted(env, now, outcome);
+        }
+        let log = self.log.get_mut();
+        if log.is_some_and(Log::queue_missing_segment_list) {
+            self.flush.start(env, &mut self.log);
         }
     }
 

@@ -215,12 +215,11 @@ impl CleanPass {
     fn map_chunk(&mut self) -> Result<(), CleanError> {
         let segment = self.segment_at(self.cursor)?;
         for batch in batches(&self.read(&segment)?) {
-            let expected = self.cursor;
+            let previous_end = self.cursor;
             let (header, batch) = self.advance(batch)?;
             // This pass will raise `touched`, after which nothing would show that marks were lost.
             let marks = self.target.shared.cleaner.load().marks;
-            let follows_unmarked_gap = header.first_offset() > expected.max(marks.touched);
-            if follows_unmarked_gap || marks.are_contradicted_by(&header) {
+            if marks.are_contradicted_by(Some(previous_end), &header) {
                 self.if_current(|| self.target.shared.assume_cleaner_marks())?;
             }
             self.filter

@@ -42,10 +42,18 @@ impl CleanerMarks {
         }
     }
 
-    /// Returns whether compaction has removed records from `batch` although these marks deny it.
-    /// `touched` is inside a batch if the key map of a pass has filled up there.
-    pub(crate) fn are_contradicted_by(self, batch: &BatchHeader) -> bool {
-        batch.lacks_records() && batch.first_offset() >= self.touched
+    /// Returns whether compaction has removed records from `batch`, or between the previous batch
+    /// and it, although these marks deny it. `previous_end` is `None` unless a scan has confirmed it:
+    /// no checksum covers a base offset, so a corrupt one can look like a gap.
+    pub(crate) fn are_contradicted_by(
+        self,
+        previous_end: Option<Offset>,
+        batch: &BatchHeader,
+    ) -> bool {
+        let first = batch.first_offset();
+        let follows_gap = previous_end.is_some_and(|end| first > end.max(self.touched));
+        // `touched` is inside a batch if the key map of a pass has filled up there.
+        follows_gap || (batch.lacks_records() && first >= self.touched)
     }
 
     fn is_assumed(self) -> bool {

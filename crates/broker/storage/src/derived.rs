@@ -10,7 +10,10 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -63,6 +66,8 @@ pub(crate) struct DerivedFiles {
     dir: PathBuf,
     state: Arc<DirState>,
     written: Mutex<Written>,
+    /// Outside of `written`, so that a shard can read it while a flush holds that lock.
+    has_segment_list: AtomicBool,
     pub(crate) swap: PendingSwap,
 }
 
@@ -82,6 +87,7 @@ impl DerivedFiles {
                 log_deleted: false,
                 txn_indexes: TxnIndexFiles::default(),
             }),
+            has_segment_list: AtomicBool::new(false),
             swap: PendingSwap::default(),
         }
     }
@@ -139,6 +145,15 @@ impl DerivedFiles {
         Ok(is_due)
     }
 
+    pub(crate) fn set_has_segment_list(&self, has_list: bool) {
+        self.has_segment_list.store(has_list, Ordering::Relaxed);
+    }
+
+    /// Returns whether the log has no segment list although the feature level allows one.
+    pub(crate) fn lacks_segment_list(&self) -> bool {
+        self.state.level() >= SEGMENT_LIST.level && !self.has_segment_list.load(Ordering::Relaxed)
+    }
+
     /// Counts newly `sealed` segments of a log with `segment_count` segments, and returns whether its
     /// segment list is due. The list grows with the log, so writing it for each tiny segment would
     /// write far more than the records (guarantee `tenant-fairness`).
@@ -172,16 +187,14 @@ impl DerivedFiles {
             return Ok(());
         }
         let segments = segments.collect();
-        let path = self.dir.join(names::SEGMENT_LIST);
         // The compaction marks change under the same lock.
         let write = || {
-            let list = SegmentList {
+            self.replace_segment_list(&SegmentList {
                 epochs_crc: crc32c::crc32c(&epochs.text),
                 epochs_end: end,
                 has_cleaner_marks: log.has_cleaner_marks(),
                 segments,
-            };
-            self.state.replace_file(&path, &list.encode())
+            })
         };
         self.while_current(Some(generation), write)
             .unwrap_or(Ok(()))
@@ -193,11 +206,26 @@ impl DerivedFiles {
         log.are_marks_listed.store(false, Ordering::Relaxed);
         self.state
             .remove_file(&self.dir.join(names::SEGMENT_LIST))?;
-        match log.list_cleaner_marks() {
-            // A truncation must work on a full disk. The next list has the marks again.
-            Err(error) if !error.is_transient() => Err(error),
-            Ok(_) | Err(_) => Ok(()),
+        self.set_has_segment_list(false);
+        if !self.lacks_segment_list() {
+            return Ok(());
         }
+        let empty = SegmentList {
+            has_cleaner_marks: log.has_cleaner_marks(),
+            ..SegmentList::default()
+        };
+        match self.replace_segment_list(&empty) {
+            // A truncation must work on a full disk. A later flush writes the list.
+            Err(error) if !error.is_transient() => Err(error),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    fn replace_segment_list(&self, list: &SegmentList) -> Result<(), DiskError> {
+        let path = self.dir.join(names::SEGMENT_LIST);
+        self.state.replace_file(&path, &list.encode())?;
+        self.set_has_segment_list(true);
+        Ok(())
     }
 
     /// Locks the state of the `.txnindex` files, waiting for a write in progress.

@@ -48,14 +48,10 @@ impl SegmentList {
     /// The size of one segment's entry.
     pub(crate) const ENTRY_BYTES: u64 = 32;
 
-    /// Reads the list of the log in `dir`. A file that is missing, corrupt or unreadable lists nothing.
-    pub(crate) fn read(files: &dyn Files, dir: &Path) -> SegmentList {
+    /// Reads the list of the log in `dir`. Returns `None` if it is missing, corrupt or unreadable.
+    pub(crate) fn read(files: &dyn Files, dir: &Path) -> Option<SegmentList> {
         let file = read_small_file(files, &dir.join(names::SEGMENT_LIST), FILE_BYTES_MAX);
-        let list = file
-            .ok()
-            .flatten()
-            .and_then(|file| SegmentList::decode(&file));
-        list.unwrap_or_default()
+        SegmentList::decode(&file.ok()??)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

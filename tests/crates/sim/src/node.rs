@@ -118,8 +118,8 @@ pub(crate) struct Node {
     pub(crate) had_corruption: BTreeSet<PartitionId>,
     /// The entries of offset indexes that faults have changed, repaired or not.
     pub(crate) corrupt_index_entries: Vec<CorruptIndexEntry>,
-    /// The files that a fault has ever changed.
-    damaged_files: Vec<PathBuf>,
+    /// Whether a fault has ever changed a `cleaner-marks` file.
+    pub(crate) has_lost_cleaner_marks: bool,
     /// The partition whose files were removed, until the node is repaired.
     pub(crate) lost_files: Option<PartitionId>,
     /// Whether the log directories were restored without the journal volume, until the node is repaired.
@@ -170,7 +170,7 @@ impl Node {
             corrupt: Vec::new(),
             had_corruption: BTreeSet::new(),
             corrupt_index_entries: Vec::new(),
-            damaged_files: Vec::new(),
+            has_lost_cleaner_marks: false,
             lost_files: None,
             has_newer_journal: false,
             recovered: false,
@@ -316,12 +316,7 @@ impl Node {
     pub(crate) fn on_file_damaged(&mut self, path: &Path, at: usize) {
         let changed = CorruptIndexEntry::find(&self.disks, path, at);
         self.corrupt_index_entries.extend(changed);
-        self.damaged_files.push(path.to_owned());
-    }
-
-    /// Returns whether a fault has ever changed a file with this name.
-    pub(crate) fn has_lost(&self, name: &str) -> bool {
-        self.damaged_files.iter().any(|path| path.ends_with(name))
+        self.has_lost_cleaner_marks |= path.ends_with("cleaner-marks");
     }
 
     /// Returns whether a replica counts as corrupt in a compacted segment whose index still has an entry

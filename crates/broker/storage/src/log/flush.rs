@@ -178,7 +178,10 @@ impl FlushJob {
         }
         let segments = log.snapshot.load_full();
         let count = segments.segments.len();
-        if self.derived.is_segment_list_due(&self.sealed, count) || has_new_epochs {
+        if self.derived.is_segment_list_due(&self.sealed, count)
+            || has_new_epochs
+            || self.derived.lacks_segment_list()
+        {
             // The log may have rolled again since the job was created.
             let synced = segments.segments.iter();
             let synced = synced.take_while(|segment| segment.base_offset < self.sealed_end);
@@ -250,6 +253,23 @@ impl Log {
     fn snapshot_is_due(&self) -> bool {
         self.producers
             .is_snapshot_due(self.config.producer_snapshot_bytes)
+    }
+
+    /// Returns whether the lack of a segment list would make the next start read more of the log. A
+    /// start reads all of a log without a producer snapshot in any case.
+    pub(super) fn needs_segment_list(&self) -> bool {
+        self.derived.lacks_segment_list() && self.producers.newest_snapshot().is_some()
+    }
+
+    /// Lets the next flush write the segment list if it is missing, as in a log that has been idle
+    /// since an upgrade. Returns whether it is missing.
+    pub fn queue_missing_segment_list(&mut self) -> bool {
+        let is_missing = self.needs_segment_list();
+        if is_missing {
+            // A flush writes the list together with a snapshot.
+            self.producers.queue_snapshot(&self.segments);
+        }
+        is_missing
     }
 
     /// Returns how many truncations have begun since the log was opened. The number wraps.

@@ -76,7 +76,7 @@ impl<'a> MarksFile<'a> {
     pub(super) fn reconcile_with(self, bytes: &[u8]) -> Result<(), DiskError> {
         let marks = self.marks();
         let mut read = batches(bytes).map_while(Result::ok);
-        if !read.any(|(header, _)| marks.are_contradicted_by(&header)) {
+        if !read.any(|(header, _)| marks.are_contradicted_by(None, &header)) {
             return Ok(());
         }
         let assume = || self.shared.assume_cleaner_marks();

@@ -12,6 +12,7 @@
 
 use std::{
     collections::BTreeSet,
+    path::Path,
     sync::{Arc, atomic::AtomicI64},
 };
 
@@ -139,10 +140,7 @@ impl OpenLog {
             check_partition_read("read", &floor_path, floor)?.map(|bytes| decode_floor(&bytes));
         self.checkpointed.durable_floor = floor;
         self.checkpointed.cleaner = CleanerCheckpoint::read(&*self.state.files, &self.dir)?;
-        let has_cleaner_marks = entries
-            .iter()
-            .any(|entry| entry.name == names::CLEANER_MARKS);
-        if listing.listed.has_cleaner_marks && !has_cleaner_marks {
+        if listing.listed.has_cleaner_marks && !listing.has_cleaner_marks {
             self.checkpointed.cleaner = None;
         }
         if let (Some(floor), Some(point)) = (floor, &mut self.checkpointed.recovery_point) {
@@ -287,6 +285,7 @@ impl OpenLog {
         let mut times = BTreeSet::new();
         for entry in &entries {
             listing.damaged |= entry.name.ends_with(names::DAMAGED);
+            listing.has_cleaner_marks |= entry.name == names::CLEANER_MARKS;
             listing.unsaved.on_file_found(&entry.name);
             let Some((base, suffix)) = names::parse_segment_file(&entry.name) else {
                 continue;
@@ -321,7 +320,9 @@ impl OpenLog {
             self.state
                 .remove_file(&self.dir.join(names::log_start_file(outdated)))?;
         }
-        listing.listed = SegmentList::read(&*self.state.files, &self.dir);
+        let listed = SegmentList::read(&*self.state.files, &self.dir);
+        listing.has_segment_list = listed.is_some();
+        listing.listed = listed.unwrap_or_default();
         listing.indexed = offsets.intersection(&times).copied().collect();
         Ok(listing)
     }
@@ -339,6 +340,7 @@ impl OpenLog {
         let generation = self.state.new_generation();
         let derived = DerivedFiles::new(self.dir.clone(), Arc::clone(&self.state), generation);
         derived.set_epochs_version(LeaderEpochs::OPENED_VERSION);
+        derived.set_has_segment_list(listing.has_segment_list);
         for base_offset in listing.txn_indexes {
             derived.txn_indexes().insert(base_offset);
         }
@@ -387,11 +389,20 @@ impl OpenLog {
         let had_later_snapshots = log.rebuild().remove_later_snapshots()?;
         log.start.record(&log.dir, log_start_offset)?;
         report_damage(&log.shared, log_start_offset, recovered.bad_header);
+        // Without both files, only the batches show whether the log was compacted (ADR 13).
+        if log.derived.lacks_segment_list()
+            && !listing.has_cleaner_marks
+            && log.view().shows_compaction()?
+        {
+            let assumed = assume_lost_marks(log.dir.path(), log_end_offset);
+            log.shared.cleaner.store(Arc::new(assumed));
+        }
         log.rebuild().restore(&listing.listed)?;
         known_ends.for_each(|end| log.rebuild().check_epoch_before(end));
         // The list must not describe records that recovery has removed, and that may be written again.
-        // If it was lost, it must say again that the log has compaction marks.
+        // If it was lost, it must say again whether the log has compaction marks.
         let is_list_outdated = listing.listed.epochs_end > log_end_offset
+            || log.needs_segment_list()
             || (log.shared.must_list_cleaner_marks() && !listing.listed.has_cleaner_marks);
         if is_list_outdated {
             log.derived.clear_segment_list(&log.shared)?;
@@ -466,14 +477,8 @@ impl OpenLog {
         let segments = segments
             .chain([Arc::clone(&recovered.active.segment)])
             .collect();
-        let cleaner = self.checkpointed.cleaner.unwrap_or_else(|| {
-            let dir = self.dir.display();
-            tracing::error!(%dir, "cleaner-marks is damaged or missing, the whole log counts as dirty");
-            CleanerCheckpoint {
-                marks: CleanerMarks::assumed_below(recovered.active.end().offset),
-                next_horizon: None,
-            }
-        });
+        let assume = || assume_lost_marks(&self.dir, recovered.active.end().offset);
+        let cleaner = self.checkpointed.cleaner.unwrap_or_else(assume);
         Shared {
             are_marks_listed: false.into(),
             cleaner: ArcSwap::from_pointee(cleaner),
@@ -499,6 +504,17 @@ impl OpenLog {
         recovered.active = ActiveSegment::create(&self.state, &self.dir, start, self.now)?;
         recovered.changed = true;
         Ok(())
+    }
+}
+
+/// Reports that the log in `dir`, which ends at `end`, has lost its compaction marks, and returns
+/// those to use instead.
+fn assume_lost_marks(dir: &Path, end: Offset) -> CleanerCheckpoint {
+    let dir = dir.display();
+    tracing::error!(%dir, "cleaner-marks is damaged or missing, the whole log counts as dirty");
+    CleanerCheckpoint {
+        marks: CleanerMarks::assumed_below(end),
+        next_horizon: None,
     }
 }
 

@@ -76,4 +76,6 @@ pub(super) struct Listing {
     pub(super) lost_files: Vec<String>,
     /// The contents of `ottla-segments`. Empty if that file is missing or corrupt.
     pub(super) listed: SegmentList,
+    pub(super) has_segment_list: bool,
+    pub(super) has_cleaner_marks: bool,
 }

@@ -48,8 +48,7 @@ impl Shared {
     }
 
     /// Assumes the marks of a lost file, for a log whose batches show more compaction than its marks.
-    /// Such a log has lost its segment list too, or was compacted by Kafka. The caller holds the same
-    /// lock as for [`Shared::update_cleaner_checkpoint`].
+    /// The caller holds the same lock as for [`Shared::update_cleaner_checkpoint`].
     pub(crate) fn assume_cleaner_marks(&self) -> Result<(), DiskError> {
         let end = self.snapshot.load().log_end_offset();
         self.update_cleaner_checkpoint(|CleanerCheckpoint { marks, .. }| {
@@ -67,7 +66,7 @@ impl Shared {
         if !self.must_list_cleaner_marks() {
             return Ok(false);
         }
-        let mut list = SegmentList::read(&*self.state.files, &self.dir);
+        let mut list = SegmentList::read(&*self.state.files, &self.dir).unwrap_or_default();
         if !std::mem::replace(&mut list.has_cleaner_marks, true) {
             self.state
                 .replace_file(&self.dir.join(names::SEGMENT_LIST), &list.encode())?;

@@ -59,7 +59,7 @@ impl Checker<'_> {
         highest.lost_replacements |= touched > self.checks.losses.counted_up_to(id, node);
         // Only a replica that has lost its marks assumes more than it knows, and those that copy it.
         // Its assumption reaches to the end of its log, which may not be committed yet.
-        let is_in_order = match self.nodes.iter().any(|node| node.has_lost("cleaner-marks")) {
+        let is_in_order = match self.nodes.iter().any(|node| node.has_lost_cleaner_marks) {
             true => {
                 marks.purged.max(marks.clean) <= marks.touched
                     && marks.clean.get() <= highest.high_watermark
@@ -90,12 +90,7 @@ impl Checker<'_> {
             });
             // A replica that is still catching up lacks the newer records that justify its
             // compaction gaps. Those records are committed, so the replica cannot be in the ISR.
-            // Without both files, a replica learns of its gaps only when it reads them (ADR 13).
-            let is_unaware = touched == 0
-                && self.nodes[node].has_lost("cleaner-marks")
-                && self.nodes[node].has_lost("ottla-segments");
             if touched <= seen.log_end
-                && !is_unaware
                 && !highest.lost_replacements
                 && let Some((statement, offset, message)) =
                     compaction.find_violation(id, seen, self.now)

@@ -122,6 +122,9 @@ fn a_replica_that_returns_to_a_leader_without_marks_and_segment_list_keeps_no_de
             let paths = cluster.files(1, name);
             cluster.remove_file(1, &paths[0]);
         }
+        // Broker 1 will adopt the marks of a leader that has compacted beyond its log end.
+        cluster.produce_many(cluster.partition(), 30);
+        cluster.run_for(5 * SECOND);
     });
 }
 
@@ -144,6 +147,7 @@ fn miss_tombstone_while_leader_loses_marks(damage: fn(&mut Cluster)) {
         .tune(|params| {
             let config = &mut params.compaction.as_mut().unwrap().config;
             config.delete_retention_ms = 100;
+            params.min_isr = 1;
         })
         .run(|cluster| {
             let id = cluster.partition();

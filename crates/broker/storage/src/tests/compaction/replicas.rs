@@ -1,8 +1,13 @@
 //! Copying a compacted log to a follower.
 
+use ottla_types::{BrokerId, Level};
+
 use super::*;
 use crate::AppendError;
-use crate::tests::support::offset;
+use crate::names::{CLEANER_MARKS, LOG, SEGMENT_LIST};
+use crate::segment_list::SegmentList;
+use crate::testing::FileDamage;
+use crate::tests::support::{TOPIC, config, id, offset, root, segment_path};
 
 /// Replicates one batch. Returns `false` if the follower must discard its log and start over.
 fn copy_batch(leader: &TestLog, follower: &mut TestLog) -> bool {
@@ -116,7 +121,7 @@ fn a_leader_with_damaged_compaction_marks_assumes_that_it_removed_tombstones() {
     let uncompacted = uncompacted();
     let mut follower = compacted(EAGER);
     (0..2).for_each(|_| assert!(copy_batch(&uncompacted, &mut follower)));
-    let path = leader.partition_dir().join(crate::names::CLEANER_MARKS);
+    let path = leader.partition_dir().join(CLEANER_MARKS);
     leader.files.corrupt(&path, |bytes| bytes[10] ^= 1);
     let mut leader = leader.restart();
     leader.clean(20 + RETENTION_MS).unwrap();
@@ -134,8 +139,8 @@ fn compaction_marks_that_are_removed_after_a_crash_count_as_damaged() {
     truncated.log.truncate_to(end.plus(-1)).unwrap();
     for rig in [purged(), truncated] {
         let files = rig.files.after_kill();
-        let path = rig.partition_dir().join(crate::names::CLEANER_MARKS);
-        files.damage(&path, crate::testing::FileDamage::Remove);
+        let path = rig.partition_dir().join(CLEANER_MARKS);
+        files.damage(&path, FileDamage::Remove);
         let restarted = TestLog::open(files, rig.log.config().clone());
         assert!(restarted.log.cleaner_marks().touched >= rig.log.cleaner_marks().touched);
         assert_eq!(restarted.records(), rig.records());
@@ -161,8 +166,8 @@ fn removed_compaction_marks_are_noticed_after_a_pass_that_a_crash_had_interrupte
                 == Some(CleanStep::Swap)
         {
             let files = rig.files.after_kill();
-            let path = rig.partition_dir().join(crate::names::CLEANER_MARKS);
-            files.damage(&path, crate::testing::FileDamage::Remove);
+            let path = rig.partition_dir().join(CLEANER_MARKS);
+            files.damage(&path, FileDamage::Remove);
             let restarted = TestLog::open(files, rig.log.config().clone());
             let touched = restarted.log.cleaner_marks().touched;
             assert!(touched >= rig.log.cleaner_marks().touched, "{calls}");
@@ -174,9 +179,9 @@ fn removed_compaction_marks_are_noticed_after_a_pass_that_a_crash_had_interrupte
 fn compaction_marks_that_are_removed_after_the_segment_list_count_as_damaged() {
     let compacted = purged();
     let mut files = compacted.files.after_kill();
-    for name in [crate::names::SEGMENT_LIST, crate::names::CLEANER_MARKS] {
+    for name in [SEGMENT_LIST, CLEANER_MARKS] {
         let path = compacted.partition_dir().join(name);
-        files.damage(&path, crate::testing::FileDamage::Remove);
+        files.damage(&path, FileDamage::Remove);
         let restarted = TestLog::open(files, compacted.log.config().clone());
         assert!(restarted.log.cleaner_marks().touched >= compacted.log.cleaner_marks().touched);
         files = restarted.files.after_kill();
@@ -186,9 +191,9 @@ fn compaction_marks_that_are_removed_after_the_segment_list_count_as_damaged() {
 /// Restarts a log without the two files that show it to be compacted.
 fn without_marks_and_segment_list(rig: &TestLog) -> TestLog {
     let files = rig.files.after_kill();
-    for name in [crate::names::SEGMENT_LIST, crate::names::CLEANER_MARKS] {
+    for name in [SEGMENT_LIST, CLEANER_MARKS] {
         let path = rig.partition_dir().join(name);
-        files.damage(&path, crate::testing::FileDamage::Remove);
+        files.damage(&path, FileDamage::Remove);
     }
     TestLog::open(files, rig.log.config().clone())
 }
@@ -197,11 +202,7 @@ fn without_marks_and_segment_list(rig: &TestLog) -> TestLog {
 fn the_batches_show_that_a_log_without_marks_and_segment_list_was_compacted() {
     let leaves_gap: &[&str] = &["gone", "kept=1"];
     let leaves_smaller_batch: &[&str] = &["gone kept=1"];
-    for (batches, has_pass) in [
-        (leaves_gap, true),
-        (leaves_smaller_batch, true),
-        (leaves_smaller_batch, false),
-    ] {
+    for batches in [leaves_gap, leaves_smaller_batch] {
         let mut leader = compacted(EAGER);
         let mut follower = compacted(EAGER);
         leader.put("gone=1 other=1");
@@ -209,14 +210,87 @@ fn the_batches_show_that_a_log_without_marks_and_segment_list_was_compacted() {
         batches.iter().for_each(|records| leader.put(records));
         leader.clean(10).unwrap();
         leader.clean(10 + RETENTION_MS).unwrap();
-        let mut leader = without_marks_and_segment_list(&leader);
-        if has_pass {
-            leader.clean(20 + RETENTION_MS).unwrap();
-        }
+        let leader = without_marks_and_segment_list(&leader).restart().kill();
         assert!(!copy_batch(&leader, &mut follower), "{batches:?}");
         follower.log.truncate_fully_and_start_at(offset(0)).unwrap();
         copy_all(&leader, &mut follower);
         assert_eq!(follower.records(), leader.records());
+    }
+}
+
+#[test]
+fn marks_that_are_adopted_from_a_leader_do_not_hide_the_loss_of_marks_and_segment_list() {
+    let mut absent = compacted(EAGER);
+    (0..2).for_each(|_| assert!(copy_batch(&uncompacted(), &mut absent)));
+    let mut returned = without_marks_and_segment_list(&purged());
+    let mut leader = purged();
+    leader.put_many(50..100);
+    leader.clean(20 + RETENTION_MS).unwrap();
+    copy_all(&leader, &mut returned);
+    assert!(!copy_batch(&returned, &mut absent));
+}
+
+/// Returns a log that has removed a tombstone from a batch, and a follower that lacks the tombstone.
+fn purged_from_a_batch() -> (TestLog, TestLog) {
+    let mut leader = compacted(EAGER);
+    let mut absent = compacted(EAGER);
+    leader.put("first=intact");
+    leader.put("gone=1");
+    copy_all(&leader, &mut absent);
+    leader.put("gone kept=1");
+    leader.clean(10).unwrap();
+    leader.clean(10 + RETENTION_MS).unwrap();
+    (leader, absent)
+}
+
+#[test]
+fn a_pass_or_a_read_for_a_follower_notices_lost_marks_that_an_old_segment_list_denies() {
+    for has_pass in [true, false] {
+        let (leader, mut absent) = purged_from_a_batch();
+        let files = leader.files.after_kill();
+        let path = |name| leader.partition_dir().join(name);
+        files.damage(&path(CLEANER_MARKS), FileDamage::Remove);
+        let old_list = SegmentList::default().encode();
+        files.corrupt(&path(SEGMENT_LIST), |bytes| *bytes = old_list);
+        let mut leader = TestLog::open(files, leader.log.config().clone());
+        if has_pass {
+            leader.clean(20 + RETENTION_MS).unwrap();
+        }
+        assert!(!copy_batch(&leader, &mut absent), "{has_pass}");
+    }
+}
+
+#[test]
+fn a_corrupt_batch_does_not_hide_the_compaction_after_it() {
+    let (leader, _) = purged_from_a_batch();
+    let segment = segment_path(&leader.partition_dir(), 0, LOG);
+    let leader = leader.restart();
+    leader.files.corrupt(&segment, |bytes| bytes[70] ^= 1);
+    let leader = without_marks_and_segment_list(&leader);
+    assert_eq!(leader.log.cleaner_marks().purged, offset(4));
+}
+
+#[test]
+fn a_corrupt_base_offset_in_a_log_without_a_segment_list_is_no_sign_of_compaction() {
+    let mut rig = TestLog::new(config());
+    rig.put_many(0..50);
+    let rig = rig.restart();
+    let mut segments = rig.files.paths(&rig.partition_dir());
+    segments.retain(|path| path.extension().is_some_and(|suffix| suffix == LOG));
+    assert!(segments.len() > 2);
+    for segment in segments {
+        let content = rig.files.content(&segment).unwrap();
+        let mut position = 0;
+        for (header, _) in ottla_records::batches(&content).map(Result::unwrap) {
+            for bit in [1, 4] {
+                let files = rig.files.after_power_loss(0);
+                files.corrupt(&segment, |bytes| bytes[position + 7] ^= bit);
+                files.damage(&rig.partition_dir().join(SEGMENT_LIST), FileDamage::Remove);
+                let marks = TestLog::open(files, config()).log.cleaner_marks();
+                assert_eq!(marks.touched, offset(0), "{header:?}, bit {bit}");
+            }
+            position += header.size_bytes();
+        }
     }
 }
 
@@ -244,4 +318,38 @@ fn a_pass_that_ends_inside_a_batch_is_no_sign_of_lost_marks() {
         assert_eq!(leader.log.cleaner_marks().purged, offset(0));
     }
     assert_eq!(leader.records().len(), 20);
+}
+
+/// Without the list, a start would read the whole log to learn that it was never compacted.
+#[test]
+fn a_log_with_a_producer_snapshot_gets_a_segment_list_after_an_upgrade_and_keeps_it() {
+    let files = crate::testing::MemFiles::new();
+    let disk = std::sync::Arc::new(files.clone());
+    let (dir, _) = crate::LogDir::open(&root(), BrokerId(1), disk).unwrap();
+    dir.raise_level(Level::V3).unwrap();
+    let (log, recovery) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
+    let mut rig = TestLog {
+        files,
+        dir,
+        log,
+        recovery,
+    };
+    let list = rig.partition_dir().join(SEGMENT_LIST);
+    rig.put_many(0..50);
+    rig.log.write_producer_snapshot();
+    rig.flush();
+    assert!(!rig.log.queue_missing_segment_list());
+
+    rig.dir.raise_level(Level::V4).unwrap();
+    assert!(rig.log.queue_missing_segment_list());
+    rig.flush();
+    assert!(rig.files.content(&list).is_some());
+    assert!(!rig.log.queue_missing_segment_list());
+
+    rig.log.truncate_to(offset(40)).unwrap();
+    assert!(rig.files.content(&list).is_some());
+    rig.log.write_producer_snapshot();
+    rig.flush();
+    rig.files.damage(&list, FileDamage::Remove);
+    assert!(rig.kill().files.content(&list).is_some());
 }
