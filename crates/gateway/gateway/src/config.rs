@@ -22,6 +22,8 @@ pub struct GatewayConfig {
     pub stall_limit: Duration,
     /// Time allowed for in-flight requests to finish after a client disconnect or at shutdown.
     pub drain_limit: Duration,
+    /// How long a connection may occupy a network thread. A request or a write is never interrupted.
+    pub time_slice: Duration,
     /// Minimum time that a request waits for the controller, even if its own timeout is shorter.
     pub controller_wait_min: Duration,
     /// The source of schemas for topics with schema validation. If `None`, such topics reject all
@@ -41,6 +43,7 @@ impl GatewayConfig {
             unsent_bytes_max: 1 << 20,
             stall_limit: Duration::from_secs(60),
             drain_limit: Duration::from_secs(2),
+            time_slice: Duration::from_micros(250),
             controller_wait_min: Duration::from_secs(1),
             schemas: None,
             activity: Arc::default(),

@@ -70,6 +70,7 @@ pub(crate) struct ConnectionSettings {
     /// A request that waits for longer than this, and than `idle_limit`, loses its connection.
     pub(crate) wait_limit: Duration,
     pub(crate) drain_limit: Duration,
+    pub(crate) time_slice: Duration,
     /// The time slices on the network threads, for which busy connections queue.
     pub(crate) turns: Budget,
     /// Limits the disk reads for responses whose records have been evicted from the page cache.

@@ -4,22 +4,26 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::paths::Iteration;
+
 /// Iterations per measurement; enough to amortize occasional work such as writing an index entry.
 const ITERATIONS: u64 = 256;
 
-/// Returns the number of instructions per iteration of a hot path.
-pub(crate) fn count(path: &str) -> Result<u64> {
-    let once = total(path, ITERATIONS)?;
-    let twice = total(path, 2 * ITERATIONS)?;
-    Ok(twice.saturating_sub(once) / ITERATIONS)
+/// Runs the iterations that [`count`] measures. Callgrind finds this function by its name.
+#[inline(never)]
+pub(crate) fn run_counted(once: &mut Iteration, times: u64) -> Result<()> {
+    (0..times).try_for_each(|_| once())
 }
 
-fn total(path: &str, times: u64) -> Result<u64> {
+/// Returns the number of instructions per iteration of a hot path. It excludes the setup, whose
+/// count differs by millions between two runs.
+pub(crate) fn count(path: &str) -> Result<u64> {
     let program = std::env::current_exe().context("find this program")?;
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
+        .arg("--toggle-collect=ottla_costs::callgrind::run_counted")
         .arg(program)
-        .args(["run", path, &times.to_string()])
+        .args(["run", path, &ITERATIONS.to_string()])
         .output()
         .context("run valgrind (is it installed?)")?;
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -28,5 +32,10 @@ fn total(path: &str, times: u64) -> Result<u64> {
         .lines()
         .find_map(|line| line.split_once("Collected : "));
     let (_, number) = collected.with_context(|| format!("no count in: {stderr}"))?;
-    number.trim().parse().context("parse the instruction count")
+    let total: u64 = number
+        .trim()
+        .parse()
+        .context("parse the instruction count")?;
+    ensure!(total > 0, "callgrind has not found `run_counted`");
+    Ok(total / ITERATIONS)
 }

@@ -1,8 +1,8 @@
 //! Measures hot paths in instructions, which unlike time does not depend on machine load.
 //!
-//! `count` runs each path under callgrind for N and 2N iterations; the difference excludes the
-//! setup cost. The baseline is `docs/internals/costs.tsv`, and `costs-quick.tsv` for the cargo
-//! profile `quick`.
+//! `count` runs each path under callgrind, which counts only the iterations after the setup and a
+//! warm-up. The baseline is `docs/internals/costs.tsv`, and `costs-quick.tsv` for the cargo profile
+//! `quick`.
 
 mod callgrind;
 mod paths;
@@ -38,7 +38,7 @@ enum Command {
     Run {
         /// Name of the path, as in the baseline file.
         path: String,
-        /// Number of iterations.
+        /// Number of iterations, which follow a warm-up of the same length.
         times: u64,
     },
 }
@@ -67,7 +67,7 @@ fn run(name: &str, times: u64) -> Result<()> {
     for _ in 0..times {
         once()?;
     }
-    Ok(())
+    callgrind::run_counted(&mut once, times)
 }
 
 fn count(file: &std::path::Path, write: bool) -> Result<()> {

@@ -114,6 +114,7 @@ fn settings() -> ConnectionSettings {
         stall_limit: Duration::from_secs(60),
         wait_limit: Duration::from_secs(660),
         drain_limit: Duration::from_secs(2),
+        time_slice: Duration::from_micros(250),
         rereads: Budget::new("rereads", 1),
         receive_buffers: None,
         turns: Budget::new("turns", 2),

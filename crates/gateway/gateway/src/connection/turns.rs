@@ -8,15 +8,11 @@
 use std::{
     future::poll_fn,
     task::{Context, Poll},
-    time::Duration,
 };
 
 use tokio::time::Instant;
 
 use super::{Closed, Connection, Intake, Service, transport};
-
-/// How long a connection may occupy a thread. A request or a write is never interrupted.
-const SLICE: Duration = Duration::from_micros(250);
 
 impl<S: Service> Connection<S> {
     /// Serves requests until the connection closes, and returns the reason.
@@ -54,7 +50,7 @@ impl<S: Service> Connection<S> {
     /// Serves the connection for one time slice. Returns `Ready(Some(reason))` if the connection
     /// has closed, and `Ready(None)` if the slice ended with work left.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Closed>> {
-        self.slice_end = Instant::now() + SLICE;
+        self.slice_end = Instant::now() + self.settings.time_slice;
         self.poll_shutdown(cx);
         loop {
             let progress = match self.poll_progress(cx) {

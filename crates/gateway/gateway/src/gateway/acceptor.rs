@@ -427,6 +427,7 @@ fn settings(shared: &Shared) -> ConnectionSettings {
         stall_limit: config.stall_limit,
         wait_limit: crate::context::WAIT_MAX + config.stall_limit,
         drain_limit: config.drain_limit,
+        time_slice: config.time_slice,
         turns: shared.budgets.network_turns.clone(),
         rereads: shared.budgets.rereads.clone(),
         receive_buffers: network

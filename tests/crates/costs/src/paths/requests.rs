@@ -6,6 +6,7 @@ use std::{
     io::{ErrorKind, Read as _, Write as _},
     net::{TcpListener, TcpStream},
     sync::Arc,
+    time::Duration,
 };
 
 use anyhow::{Result, bail, ensure};
@@ -150,7 +151,11 @@ impl Connection {
             .enable_all()
             .build()?;
         let _entered = gateway_runtime.enter();
-        let config = GatewayConfig::new(cluster.config(broker.broker_id()).server.into());
+        let config = GatewayConfig {
+            // Under callgrind, the load of the machine would decide which requests use up a slice.
+            time_slice: Duration::from_hours(1),
+            ..GatewayConfig::new(cluster.config(broker.broker_id()).server.into())
+        };
         let gateway = Gateway::start(
             broker,
             groups.handle(),
