@@ -4,6 +4,7 @@
 //! # Invariants
 //! * Rounds run on a blocking thread, and take a bounded share of one core.
 //! * A status reflects every change that was committed before it was requested.
+//! * No operator's command to the balancer is committed between a round's planning and its moves.
 
 use std::{sync::Arc, time::Duration};
 
@@ -55,6 +56,8 @@ pub(crate) struct BalancerHub {
     sessions: Arc<SessionHub>,
     calls: Mutex<Option<mpsc::Sender<Call>>>,
     metrics: Mutex<BalancerMetrics>,
+    /// Held during a round, until its commands are applied.
+    rounds: tokio::sync::Mutex<()>,
 }
 
 /// The balancer's pending work and its counters on this controller.
@@ -95,6 +98,7 @@ impl BalancerHub {
             sessions,
             calls: Mutex::default(),
             metrics: Mutex::default(),
+            rounds: tokio::sync::Mutex::default(),
         }
     }
 
@@ -119,6 +123,12 @@ impl BalancerHub {
         let calls = self.calls.lock().clone()?;
         calls.try_send((request, respond)).ok()?;
         response.await.ok()
+    }
+
+    /// Waits for the round in progress, and delays the next one until the guard is dropped. Otherwise
+    /// the moves of a decommission could start after its cancellation.
+    pub(crate) async fn exclude_rounds(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.rounds.lock().await
     }
 
     pub(crate) fn metrics(&self) -> BalancerMetrics {
@@ -200,6 +210,7 @@ impl BalancerHub {
     /// Runs one round of the balancer and proposes its commands. Returns the time that planning
     /// took.
     async fn round(&self, driver: &mut Driver, since: Instant) -> Duration {
+        let _round = self.rounds.lock().await;
         let began = Instant::now();
         let revision = self.cluster.revision();
         let image = self.cluster.read(|image, _| image.clone());

@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use tokio::time::Instant;
 use tonic::Code;
 
-use ottla_metadata::Outcome;
+use ottla_metadata::{BalanceCommand, BrokerFlag, Command, Outcome};
 use ottla_rpc::{
     controller::{DescribeQuorumRequest, QuorumReplica, VoterLinks},
     convert::uuid_bytes,
@@ -49,6 +49,30 @@ async fn dropping_a_running_controller_closes_its_store_before_it_returns() {
     // RocksDB refuses to open a store that is still open.
     let path = config.data_dir.join(crate::STORE_DIRECTORY);
     crate::raft::open_disk(&path, config.node_id).await.unwrap();
+}
+
+#[tokio::test]
+async fn only_a_command_to_the_balancer_waits_for_the_end_of_its_round() {
+    let mut net = TestQuorum::new(1);
+    net.start_all().await;
+    let balancer = net.handle(net.active().await).balancer;
+    let round = balancer.exclude_rounds().await;
+    let cancel = Command::Balance(BalanceCommand::SetFlag {
+        broker_id: BrokerId(4),
+        flag: BrokerFlag::Decommissioning,
+        is_set: false,
+    });
+    let during_round = async {
+        let mut index = 0;
+        for name in ["a", "b", "c"] {
+            (index, _) = net.execute(create_topic(name, 1)).await;
+        }
+        drop(round);
+        index
+    };
+    let ((cancelled_at, _), round_end) = tokio::join!(net.execute(cancel), during_round);
+    assert!(cancelled_at > round_end);
+    net.stop_all().await;
 }
 
 #[tokio::test]

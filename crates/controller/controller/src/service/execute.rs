@@ -71,9 +71,16 @@ impl ControllerService {
         let quorum = self.quorum.clone();
         let ended = active.ended.clone();
         let sessions = self.sessions.clone();
+        let balancer = self.balancer.clone();
         let proposal = self.tasks.spawn(async move {
             let _permits = (permit, voter_request);
-            let proposing = quorum.propose(command, live.clone());
+            let proposing = async {
+                let _no_round = match command {
+                    Command::Balance(_) => Some(balancer.exclude_rounds().await),
+                    _ => None,
+                };
+                quorum.propose(command, live.clone()).await
+            };
             let decided = tokio::select! {
                 decided = tokio::time::timeout(COMMIT_TIMEOUT, proposing) => decided.ok(),
                 () = ended.cancelled() => None,
