@@ -40,6 +40,7 @@ class SteadyLoad:
         self._interval = 1.0 / rate
         self._padding = b"." * (size - 12)
         self._stop, self._idle = threading.Event(), threading.Event()
+        self._sending = threading.Lock()
         self._producer = Producer({
             "bootstrap.servers": bootstrap, "acks": "all", "enable.idempotence": True, "linger.ms": 0,
             "retry.backoff.ms": 20, "retry.backoff.max.ms": 100, "message.timeout.ms": 120_000, "log_level": 2,
@@ -65,7 +66,8 @@ class SteadyLoad:
     @contextmanager
     def idle(self) -> Iterator[None]:
         """Sends nothing during the block, but keeps the producer and its connections."""
-        self._idle.set()
+        with self._sending:
+            self._idle.set()
         try:
             yield
         finally:
@@ -90,11 +92,11 @@ class SteadyLoad:
         number, due = 0, time.monotonic()
         while not self._stop.is_set():
             now = time.monotonic()
-            if self._idle.is_set():
-                due = now + self._interval
             while due <= now and not self._stop.is_set():
-                if not self._send(number % self._partitions):
-                    due = now  # The client's queue is full. Reset the schedule to avoid a burst later.
+                with self._sending:
+                    is_sent = not self._idle.is_set() and self._send(number % self._partitions)
+                if not is_sent:
+                    due = now + self._interval  # The load is idle or the queue is full. Avoid a burst later.
                     break
                 number += 1
                 due += self._interval

@@ -70,6 +70,7 @@ def test_one_start_is_enough_after_a_mistake(machines: dict[int, Machine], name:
                 if name == "not-mounted" and len(nodes) == len(machines):
                     # The empty directories form a new cluster, which would acknowledge the records.
                     mistakes.enter_context(load.idle())
+                    until("the last acknowledgement", 60, lambda: load.acks.acked == len(load.acks))
                 if name in AT_START:
                     cluster.kill(*nodes)
                 for node in nodes:
