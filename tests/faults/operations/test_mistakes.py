@@ -16,7 +16,7 @@ from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
 from harness.waiting import until
 
-pytestmark = [pytest.mark.full, pytest.mark.isolated()]
+pytestmark = [pytest.mark.full, pytest.mark.isolated("mount")]
 
 PARTITIONS = 3
 #: How long a mistake lasts. The load rolls every log's segment in that time.
