@@ -1,6 +1,15 @@
 //! Authenticates and authorizes connections from other nodes before gRPC sees them (guarantee
 //! `access-control`).
 //!
+//! Whoever reaches a gRPC service controls the cluster, so TLS, SASL and the check for
+//! CLUSTER_ACTION come first. An interceptor on each service could be forgotten, and would expose
+//! the HTTP/2 and protobuf parsers before the login. A shared cluster secret is in no configuration
+//! that was written for Kafka.
+//!
+//! An open connection is authorized again once a second. A node renews its session on a second
+//! connection, because reconnecting looks like a crash to the controller. A principal is not tied
+//! to a node id, since Kafka deployments commonly share one among all nodes.
+//!
 //! # Invariants
 //! * A gRPC server reads only from a [`Connection`], so no service needs a check of its own.
 //! * All handshakes of a listener run in one task, so a login flood occupies one thread (guarantee

@@ -4,6 +4,9 @@
 //! clients, then its mechanism and its SASL messages. The server responds to each message. A frame
 //! is one byte for its kind, a big-endian `u16` length and the payload. After the last SASL message
 //! the server sends the session lifetime and the client starts HTTP/2, with a second preface.
+//!
+//! Kafka's SaslAuthenticate requests would need Kafka's codecs in the controller. The price of our
+//! own frames is that generic gRPC tools and HTTP/2 proxies cannot use a SASL listener.
 
 use std::{io, time::Duration};
 

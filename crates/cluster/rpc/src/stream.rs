@@ -1,8 +1,11 @@
-//! A gRPC stream that carries record batches without copying them (ADR 7).
+//! A gRPC stream that carries record batches without copying them.
 //!
 //! tonic's codec copies each message when sending and again when receiving. This module speaks the
 //! same protocol over tonic's transport, but passes large fields to HTTP/2 by reference and slices
 //! received fields out of the read buffers.
+//!
+//! With tonic's codec, those copies would be a large part of a busy cluster's CPU time. A received
+//! batch keeps its whole read buffer alive, so a follower must drop it right after appending it.
 
 mod client;
 mod pieces;

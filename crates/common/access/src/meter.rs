@@ -4,6 +4,9 @@
 //! Usage adds to a debt that drains at the permitted rate. A client is delayed by the time that its
 //! debt exceeds the burst allowance. The allowance shrinks while the debt lasts, so a burst is
 //! repaid and the average rate converges on the limit, as it does with Kafka's sampled window.
+//!
+//! A window of samples would let a greedy client burst again whenever a large sample leaves it. A
+//! token bucket would never make a client repay its first burst.
 
 use std::time::Duration;
 

@@ -3,6 +3,11 @@
 //! One tenant alone gets three quarters of the capacity. Whatever the others hold, a newcomer gets
 //! three quarters of the rest. These are the dynamic thresholds of Choudhury and Hahne, "Dynamic
 //! queue length thresholds for shared-memory packet switches" (1998), with alpha = 3.
+//!
+//! The rule needs no list of tenants and never takes anything back, so it also works for stored
+//! state, which records its owner. Only a request for something new is refused; loading always
+//! succeeds. Configured limits for each principal, like Kafka's quotas, would protect nobody by
+//! default.
 
 use std::collections::BTreeMap;
 

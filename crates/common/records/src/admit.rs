@@ -1,8 +1,16 @@
-//! Validates a produced batch and rewrites it for storage only when necessary (ADR 10).
+//! Validates a produced batch and rewrites it for storage only when necessary.
 //!
 //! A typical batch is stored without a copy. A wrong max timestamp or attribute bit is fixed in
 //! place, with a new CRC. Sparse offset deltas, non-portable codec framing or a different
 //! `compression.type` require re-encoding the batch.
+//!
+//! The leader decodes every record. Trusting the header would be cheaper, but some producers send a
+//! wrong max timestamp, which breaks retention, and one batch that consumers cannot decode blocks
+//! its partition. Kafka checks only with Java's decoders, so it stores a few batches that other
+//! clients cannot read. Those are rewritten or rejected here.
+//!
+//! An undecodable batch with a correct CRC gets INVALID_RECORD, because producers would retry the
+//! same bytes after CORRUPT_MESSAGE.
 
 use bytes::{BufMut, BytesMut};
 

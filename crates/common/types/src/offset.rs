@@ -1,4 +1,8 @@
 //! A position in a partition's log.
+//!
+//! Offsets and epochs are signed, as in Kafka's protocol and log format. The constructors refuse or
+//! clamp negative numbers, and "none" is an `Option`. Unsigned integers would need a checked cast
+//! for every batch header, index entry and message field.
 
 use std::fmt;
 

@@ -6,6 +6,9 @@
 //!
 //! Trailing bytes are ignored, as in Apache Kafka: librdkafka appends three extra bytes to a
 //! flexible Metadata request for all topics.
+//!
+//! A decoder that stops at a memory limit would save this pass, but could not charge the memory to
+//! the client's budget before it decodes.
 
 use bytes::Buf;
 

@@ -1,9 +1,14 @@
 //! The Kafka wire protocol for brokers and clients: framing, headers and codecs, without I/O.
 //!
-//! The build script generates the [`messages`] from Kafka's definitions (ADR 24). The Produce
+//! The build script generates the [`messages`] from Kafka's definitions. The Produce
 //! request and the Fetch response also have hand-written codecs that avoid copying records. [`Api`]
 //! covers all of Kafka's client APIs, so serving or sending another needs no change in this crate.
 //! `admin.in` adds Ottla's own APIs in the same notation (ADR 37).
+//!
+//! The `kafka-protocol` crate lags behind Kafka's releases, and its generic codecs are compiled
+//! again in each crate that uses them. To follow a new Kafka release, run `generate_schemas.py`,
+//! which writes `schemas.in`. A broker serves a new version only once its route table lists it, but
+//! our client sends the newest that both sides know, so review `highest_sent`.
 //!
 //! # Invariants
 //! * A length received from a peer never sizes an allocation before the data has arrived

@@ -1,8 +1,11 @@
-//! Authorizes requests that make a node connect to an address or read a file (ADR 65).
+//! Authorizes requests that make a node connect to an address or read a file.
 //!
 //! Such requests can escalate privileges: a node sends its credentials to any address that is added
 //! as a voter, a mirror copies ACLs from its source, and whoever chooses a trust store can log in
 //! as any user.
+//!
+//! So a default that allows everyone is not enough. The request needs an explicit permission, and
+//! the node's configuration must list the directory or URL.
 
 use ottla_config::RequestedUse;
 use ottla_gateway::{

@@ -1,7 +1,12 @@
-//! The admin service: the operations for which Kafka has no API (ADR 37).
+//! The admin service: the operations for which Kafka has no API.
 //!
 //! To add one, define its messages in `wire/admin.in`, write an
 //! `async fn(&RequestContext, Request) -> Result<Response, Rejection>`, and add a row.
+//!
+//! These are additional APIs in Kafka's protocol, so TLS, SASL, ACLs, quotas, bounds checks and the
+//! audit log apply without further code. gRPC would give clients in other languages, but needs a
+//! second decoder with its own limits; scripts use `ottla -o json`. ApiVersions lists these keys
+//! only to `ottla-client`, because other tools print keys that they do not know.
 
 use ottla_access::{Operation, Resource, ResourceType};
 use ottla_gateway::{

@@ -1,5 +1,10 @@
 //! The gateway's shared resources, as listed in `docs/reference/limits.md` (guarantee
 //! `tenant-fairness`).
+//!
+//! Memory is capped or charged where it is allocated. An incomplete frame is charged as it arrives,
+//! so that a slow client does not hold its whole length. Batches that wait for a slow disk are
+//! charged to their topic's owner and not to their request, or one hung disk would take all of a
+//! tenant's request memory.
 
 use std::sync::Arc;
 

@@ -1,4 +1,12 @@
-//! Lets another node's connection act as a console user, or with a node's authority (ADR 30).
+//! Lets another node's connection act as a console user, or with a node's authority.
+//!
+//! The console and the schema registry are Kafka clients without credentials of their own. The
+//! broker authorizes, throttles and audits their connections as those of the declared user.
+//!
+//! Calling the broker's code directly would need a second implementation of routing, retries and
+//! authorization. Logging in with the user's password would keep it in memory, and exclude users
+//! with certificates. With Kafka's Envelope request (KIP-590) on a shared connection, one throttled
+//! user would delay the others.
 //!
 //! # Invariants
 //! * Only a peer that could replicate may declare an identity: it is logged in on the inter-broker

@@ -1,5 +1,8 @@
 //! The partitions of a fetch session (KIP-227) that a fetch skips, because nothing in them has changed
-//! since the consumer reached their end (ADR 76).
+//! since the consumer reached their end.
+//!
+//! A fetch then costs only what has changed. Comparing a version number for each partition would
+//! still be linear in the session's size. Clients without sessions gain nothing.
 //!
 //! # Invariants
 //! * A partition becomes quiet only after a read for which its waiter was already registered. So each

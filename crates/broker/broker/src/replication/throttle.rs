@@ -7,6 +7,9 @@
 //! Topic configs do not apply, because a topic's owner could use them to stall a move. Bytes
 //! appended during such a move do not count against the rate, so that the move always finishes.
 //!
+//! A leader cannot use another leader's unused share. That would need a credit protocol for each
+//! throttled partition.
+//!
 //! # Invariant
 //! Traffic to a member of the ISR is neither delayed nor counted (guarantee `tenant-fairness`).
 

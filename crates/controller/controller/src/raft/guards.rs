@@ -1,7 +1,20 @@
 //! Checks that messages meet the preconditions that openraft documents for its callers.
 //!
 //! openraft assumes correct peers with reliable disks. A message that fails a check here is never
-//! passed to it. `docs/adr/0011-openraft.md` lists every precondition and where it is upheld.
+//! passed to it. The other preconditions are upheld elsewhere:
+//!
+//! * A node id names one log for the life of the cluster: it includes the store's directory id.
+//! * A message reaches the node that it is for, and never its sender: `service.rs`.
+//! * A snapshot is complete: `message.rs`.
+//! * A voter keeps what it has acknowledged. If one has not, the leader ends its term
+//!   (`network.rs`), and the voter abstains until it has caught up (`freshness.rs`).
+//! * There is one initial membership, on blank nodes, and one change at a time: `../formation.rs`.
+//! * Writes are ordered, durable before they are reported, and readable at once: `disk.rs` and
+//!   `store.rs`.
+//! * The commit index is saved, and a restarted leader does not resume its term.
+//! * The transport enforces deadlines, keeps responses in order, and never reports a failed
+//!   pre-vote as granted: `network.rs`.
+//! * Nobody holds a borrow of openraft's metrics: one task in `quorum.rs` copies them.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,10 @@
 //! it remembers its session and each permission that it was granted. They are checked again whenever it
 //! makes a step, and no handler needs a check of its own after a wait.
 //!
+//! A check after each wait, in each handler, would give the exact error code, but each new wait
+//! would be a new hole. Here a client sees a closed connection first, and the error after it
+//! reconnects.
+//!
 //! # Invariant
 //! A request whose rights have ended makes no further step and gets no response: its connection is
 //! closed. The exception is a write that is under way, which gets its true result.

@@ -1,4 +1,9 @@
 //! Kafka's protocol on a controller's listener, for `--bootstrap-controller` (KIP-919).
+//!
+//! Tools need it most while no broker is available. A controller runs the same gateway as a broker,
+//! with only the APIs whose handlers need no broker. It proposes commands over gRPC as a broker
+//! does, so no controller returns NOT_CONTROLLER. It accepts clients only while it gets updates
+//! from a Raft leader, so that a removed controller authorizes nothing with outdated ACLs.
 
 use std::sync::Arc;
 

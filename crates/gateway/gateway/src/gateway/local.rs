@@ -1,4 +1,7 @@
 //! Serves the node's own clients over socket pairs (ADR 30).
+//!
+//! A single node often cannot connect to its own advertised address, trust its own certificate, or
+//! pass its own ACLs.
 
 use std::{
     net::Ipv4Addr,

@@ -4,6 +4,8 @@
 //! File ranges are copied through one bounded buffer, the *window*, however large the response is.
 //! The window is filled on the network thread if the data is in the page cache, and otherwise on a
 //! blocking thread.
+//!
+//! Kernel TLS would keep `sendfile`, but many hosts lack its module, so both paths would be needed.
 
 use std::{
     io,
