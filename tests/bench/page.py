@@ -4,10 +4,12 @@ import re
 import shlex
 import subprocess
 import sys
-from datetime import UTC, datetime
 from pathlib import Path
 
 from bench.report import Table
+
+#: Columns that judge a run. A page leaves them out, and also the ratios between systems, such as `ottla / kafka`.
+_OMITTED = ("best to worst", "target", "limit", "hard limit")
 
 
 def replace(path: Path, name: str, table: Table) -> None:
@@ -21,10 +23,11 @@ def replace(path: Path, name: str, table: Table) -> None:
     # Omit local paths from the published command.
     command = re.sub(r" --(binary|page)[ =]\S+| --unshared", "", shlex.join(["bench", *sys.argv[1:]]))
     command = re.sub(r"--baseline[ =]\S+", "--baseline BINARY", command)
+    shown = [index for index, column in enumerate(table.header) if column not in _OMITTED and " / " not in column]
+    rows = (table.header, ["---"] * len(table.header), *table.rows)
     lines = [
-        f"{datetime.now(UTC):%Y-%m-%d}, commit {commit}, {table.method}, {_machine()}. Command:",
-        f"`KAFKA_HOME=… tests/python.sh -m {command}`", "",
-        *(f"| {' | '.join(row)} |" for row in (table.header, ["---"] * len(table.header), *table.rows)),
+        f"Commit {commit}, {table.method}, {_machine()}:", f"`just {command}`", "",
+        *(f"| {' | '.join(row[index] for index in shown)} |" for row in rows),
     ]
     path.write_text("\n".join([text[: text.index(begin)] + begin, *lines, text[text.index(end) :]]))
 

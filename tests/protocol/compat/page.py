@@ -1,4 +1,4 @@
-"""Runs the compatibility tests on Ottla and on Apache Kafka, and updates docs/reference/compatibility.md.
+"""Runs the compatibility tests on Ottla and on Apache Kafka, and updates results.md.
 
 Other arguments go to pytest: `-k NAME` or `--target=processes` updates some cells and keeps the others.
 """
@@ -13,10 +13,10 @@ import pytest
 from harness.kafka import kafka_home
 from protocol.compat import table, versions
 
-PAGE = Path(__file__).parents[3] / "docs/reference/compatibility.md"
+PAGE = Path(__file__).with_name("results.md")
 #: The table heading for each test package. Other tests set theirs with the `row` marker.
 _CLIENTS = {
-    "aiokafka_client": "aiokafka", "by_hand": "Hand-encoded requests", "kcat": "kcat",
+    "aiokafka_client": "aiokafka", "by_hand": "Raw protocol requests", "kcat": "kcat",
     "librdkafka": "confluent-kafka (librdkafka)", "tools": "Kafka's command-line tools",
 }
 

@@ -1,4 +1,4 @@
-"""Generates `docs/reference/compatibility.md` from test results on Ottla and Apache Kafka."""
+"""Generates `results.md` from test results on Ottla and Apache Kafka."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -10,28 +10,16 @@ from protocol.compat.api_versions import NAMES, Range
 NOT_YET = "Not yet"
 
 _HEAD = """\
-# Compatibility
+# Results of the compatibility tests
 
-These tables show which clients and tools are tested against Ottla, and how Apache Kafka does in the same tests. Each
-row is a test in [tests/protocol/compat](../../tests/protocol/compat), run on three nodes of each system. Only the
-bootstrap address differs.
+`bash tests/python.sh -m protocol.compat.page` runs the tests of this folder and generates this page. Each row is a
+test, run on three nodes of Ottla and of Apache Kafka. Only the bootstrap address differs. The manual lists the
+[differences from Kafka](../../../docs/reference/compatibility.md#differences-from-kafka).
 
 - *yes*: the test passed.
 - *not yet*: the test needs an API that Ottla does not serve. The [last table](#apis) lists the served APIs.
 - *not tried*: the test is specific to Ottla and is skipped on Kafka.
-
-The page ends with the [differences from Kafka](#differences-from-kafka).
-
-`bash tests/python.sh -m protocol.compat.page` runs the tests and generates this page. The full test tier also runs
-them on both systems, and every tier checks that each test has a row.
-
-Stateful Kafka Streams, Connect, MirrorMaker 2, quixstreams and Faust are tested as
-[examples](../../tests/examples/README.md). KIP-848 consumers, share consumers and schema registry clients have
-[their own suites](../../tests/README.md).
 """
-
-#: The page is written by hand from this heading on.
-_BY_HAND = "### Old versions"
 
 
 @dataclass(frozen=True)
@@ -77,7 +65,7 @@ def render(
     keys = sorted({key for column in columns for key in column})
     apis = [(key, NAMES.get(key, "?"), *(column.get(key, "–") for column in columns)) for key in keys]
     parts.append(_table(("key", "API", "Ottla", "Apache Kafka"), apis))
-    return "\n".join([*parts, _BY_HAND + before.partition(_BY_HAND)[2]])
+    return "\n".join(parts)
 
 
 def listed(page: str) -> list[tuple[str, str, str]]:
@@ -88,7 +76,7 @@ def listed(page: str) -> list[tuple[str, str, str]]:
 def _lines(page: str) -> Iterator[tuple[tuple[str, str, str], list[str]]]:
     """Yields each test row's (client, part, claim) and its remaining cells."""
     client = ""
-    for line in page.partition(_BY_HAND)[0].splitlines():
+    for line in page.splitlines():
         if line.startswith("## "):
             client = line[3:]
         cells = re.findall(r"(?<=\| )[^|]+(?= \|)", line)

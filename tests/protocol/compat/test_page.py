@@ -1,4 +1,4 @@
-"""Checks that docs/reference/compatibility.md matches the compatibility tests."""
+"""Checks that results.md matches the compatibility tests."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Finds the differences between two responses, and those that the compatibility page allows."""
+"""Finds the differences between two responses, and those that allowed.md allows."""
 
 import re
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from harness.codec import Message
 
-PAGE = Path(__file__).parents[3] / "docs/reference/compatibility.md"
+PAGE = Path(__file__).with_name("allowed.md")
 #: Each system chooses these ids itself, but must always use the same id for the same thing.
 _IDS = {
     "TopicId": "topic", "MemberId": "member", "Leader": "member", "ProducerId": "producer", "ClusterId": "cluster",
@@ -80,7 +80,7 @@ class Difference:
         return f"{self.api} v{self.version} {self.field}: Ottla {self.ottla!r:.300}, Kafka {self.kafka!r:.300}"
 
     def row(self) -> int | None:
-        """Returns the position of the first row of the compatibility page that allows this difference."""
+        """Returns the position of the first row of allowed.md that allows this difference."""
         values = self.api, self.field, self.ottla, self.kafka
         for at, (*patterns, when) in enumerate(allowed()):
             matches = all(re.fullmatch(it, str(value), re.DOTALL) for it, value in zip(patterns, values, strict=True))
@@ -92,8 +92,7 @@ class Difference:
 @cache
 def allowed() -> list[list[str]]:
     """Returns the page's patterns for the API, the field, both values and the request. An empty cell matches all."""
-    section = PAGE.read_text().partition("### Responses")[2].partition("\n#")[0]
-    lines = [line for line in section.splitlines() if line.startswith("| ")][1:]
+    lines = [line for line in PAGE.read_text().splitlines() if line.startswith("| ")][1:]
     rows = [re.split(r"(?<!\\)\|", line)[1:6] for line in lines]
     return [[cell.strip(" `").replace("\\|", "|") or ".*" for cell in row] for row in rows]
 

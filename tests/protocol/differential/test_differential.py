@@ -1,4 +1,4 @@
-"""Ottla responds like Apache Kafka 4.4, except as docs/reference/compatibility.md lists."""
+"""Ottla responds like Apache Kafka 4.4, except as allowed.md lists."""
 
 from collections.abc import Iterator
 from itertools import islice
