@@ -4,7 +4,6 @@
 ARG BASE_IMAGE=debian:bookworm-slim
 # Its C library must not be newer than that of BASE_IMAGE.
 ARG RUST_IMAGE=rust:1.100-bookworm
-ARG MICROMAMBA_IMAGE=mambaorg/micromamba:2.0.5
 
 FROM ${BASE_IMAGE} AS runtime
 # Identity providers have public certificates, and many health checks call nc.
@@ -23,11 +22,7 @@ STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/local/libexec/ottla"]
 CMD ["server"]
 
-FROM ${MICROMAMBA_IMAGE} AS micromamba
-
 FROM ${RUST_IMAGE} AS builder
-# With micromamba, prepare.sh downloads the RocksDB that Cargo.lock names. If that fails, it compiles it.
-COPY --from=micromamba /bin/micromamba /usr/local/bin/micromamba
 WORKDIR /src
 COPY . .
 RUN bash deploy/cargo.sh build --locked --release --package ottla \

@@ -31,7 +31,7 @@ default_base() {
 }
 
 if grep --quiet --text OTTLA_MUTANT "$binary"; then
-    fail "$binary contains injected test bugs (docs/internals/mutants.md): build it without the feature"
+    fail "$binary contains injected test bugs (docs/internals/testing.md#mutants): build it without the feature"
 fi
 base=${OTTLA_BASE_IMAGE:-$(default_base)}
 

@@ -27,7 +27,7 @@ if [ $# -lt 2 ]; then
 fi
 
 if grep --quiet --text OTTLA_MUTANT "$binary"; then
-    echo "dist.sh: $binary contains injected test bugs (docs/internals/mutants.md)" >&2
+    echo "dist.sh: $binary contains injected test bugs (docs/internals/testing.md#mutants)" >&2
     exit 1
 fi
 if ldd "$binary" | grep --invert-match --extended-regexp 'linux-vdso|ld-linux|lib(c|m|dl|rt|pthread|gcc_s|stdc\+\+)\.so'; then

@@ -45,32 +45,45 @@ native_version() {
     sed --quiet "/^name = \"$1\"/{n;s/.*+[a-z.]*\(.*\)\"/\1/p}" "$OTTLA_ROOT/Cargo.lock"
 }
 
+# conda-forge builds RocksDB for these processors, with glibc.
+has_prebuilt_rocksdb() {
+    [[ $(uname --machine) =~ ^(x86_64|aarch64)$ ]] && getconf GNU_LIBC_VERSION >/dev/null 2>&1
+}
+
 # download_rocksdb VERSION WORK: puts conda-forge's static library into WORK/lib, with the C++ library.
 download_rocksdb() {
-    local conda platform
-    conda=$(type -P micromamba mamba conda | head --lines=1)
-    [ -n "$conda" ] || return 1
-    platform=$(uname --machine)
+    local sources=$OTTLA_ROOT/deploy/rocksdb python=$2/venv/bin/python
+    install_packages python3 python3-venv || return
     echo "downloading RocksDB $1 from conda-forge" >&2
-    "$conda" create --yes --quiet --prefix "$2/env" --override-channels --channel conda-forge \
-        "rocksdb=$1=*default" "libstdcxx-devel_linux-${platform#x86_}" >&2 &&
-        cp "$2"/env/lib/librocksdb.a "$(find "$2/env" -name libstdc++.a -print -quit)" "$2/lib" &&
-        c++ -fPIC -c "$OTTLA_ROOT/deploy/snappy-overload.cc" -o "$2/snappy-overload.o" &&
+    if ! {
+        python3 -m venv "$2/venv" &&
+            "$python" -m pip install --quiet --disable-pip-version-check --only-binary :all: --no-compile \
+                --requirement "$sources/requirements.txt" &&
+            "$python" "$sources/download.py" "$1" "$2/lib"
+    } >&2; then
+        echo "cannot download RocksDB $1, for the reason above. The download needs Python 3.10 or newer, PyPI and" \
+            "conda-forge; PIP_INDEX_URL and CONDA_CHANNEL_ALIAS name mirrors of them." \
+            "To let cargo compile RocksDB instead, in 20 to 30 minutes on two cores, set ROCKSDB_COMPILE=1." >&2
+        return 1
+    fi
+    c++ -fPIC -c "$sources/snappy-overload.cc" -o "$2/snappy-overload.o" &&
         ar rs "$2/lib/librocksdb.a" "$2/snappy-overload.o"
 }
 
 # compile_rocksdb VERSION WORK: puts a static library compiled from the crate's sources into WORK/lib.
 compile_rocksdb() {
-    echo "compiling RocksDB $1, once: 20 to 30 minutes on two cores (with micromamba installed it is downloaded)" >&2
+    echo "this platform has no prebuilt RocksDB $1. Compiling it, once: 20 to 30 minutes on two cores" >&2
     cargo build --locked --release --manifest-path "$OTTLA_ROOT/Cargo.toml" --target-dir "$2/target" \
         --package librocksdb-sys &&
         cp "$2"/target/release/build/librocksdb-sys/*/out/librocksdb.a "$2/lib"
 }
 
-# Points cargo at one static RocksDB for all profiles and clones. A ROCKSDB_LIB_DIR of the user's own is kept.
+# Points cargo at one static RocksDB for all profiles and clones.
+# ROCKSDB_LIB_DIR and ROCKSDB_COMPILE are variables of librocksdb-sys. If the user has set one, it decides.
 prepare_rocksdb() {
-    [ -z "${ROCKSDB_LIB_DIR:-}" ] || return 0
-    local version library
+    [[ -z ${ROCKSDB_LIB_DIR:-} && ! ${ROCKSDB_COMPILE:-} =~ ^(1|true)$ ]] || return 0
+    local version library provide=download_rocksdb
+    has_prebuilt_rocksdb || provide=compile_rocksdb
     version=$(native_version librocksdb-sys)
     library=$OTTLA_CACHE/ottla-rocksdb-$version
     mkdir -p "$OTTLA_CACHE"
@@ -78,8 +91,7 @@ prepare_rocksdb() {
         flock 9
         [ ! -d "$library" ] || exit 0
         work=$library.partial
-        rm -rf "$work" && mkdir -p "$work/lib" &&
-            { download_rocksdb "$version" "$work" || compile_rocksdb "$version" "$work"; } &&
+        rm -rf "$work" && mkdir -p "$work/lib" && "$provide" "$version" "$work" &&
             mv "$work/lib" "$library" && rm -rf "$work"
     ) 9>"$library.lock" || return
     export ROCKSDB_LIB_DIR=$library ROCKSDB_STATIC=1

@@ -24,19 +24,19 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # The binary needs the glibc of its build, so this is the Debian release of the image's base and not the runner's
-    # newer one. The container has no conda, so both machines compile the RocksDB sources that Cargo.lock pins.
+    # newer one.
     container: rust:1.100-bookworm
     timeout-minutes: 120
     permissions:
       contents: read
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: deploy/release.sh check "$GITHUB_REF_NAME"
       - run: deploy/dist.sh --no-image dist
       - run: deploy/release.sh test "$GITHUB_REF_NAME" dist
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with:
           name: archive-${{ matrix.runner }}
           path: dist
@@ -52,10 +52,10 @@ jobs:
     permissions:
       contents: read
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with:
           name: archive-${{ matrix.runner }}
           path: dist
@@ -72,10 +72,10 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with:
           pattern: archive-*
           merge-multiple: true

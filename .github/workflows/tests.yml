@@ -25,29 +25,24 @@ jobs:
     permissions:
       contents: read
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The clone belongs to the runner's user, and the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
-      # With it, RocksDB is downloaded instead of compiled.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          micromamba-binary-path: /usr/local/bin/micromamba
-          init-shell: none
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           path: |
             /usr/local/cargo/registry
             ~/.cache/ottla-rocksdb-*
             ~/.cache/ottla-target
             ~/.cache/ottla-tests/venv-*
-          key: tests-${{ hashFiles('.github/workflows/tests.yml', 'Cargo.*', 'deploy/prepare.sh', 'tests/requirements*.txt') }}
+          key: tests-${{ hashFiles('.github/workflows/tests.yml', 'Cargo.*', 'deploy/prepare.sh', 'deploy/rocksdb/*', 'tests/requirements*.txt') }}
       - run: bash tests/run.sh lint
       - run: bash tests/run.sh
       - if: failure()
-        uses: actions/upload-artifact@v5
+        uses: actions/upload-artifact@v7
         with:
           name: logs-${{ github.run_attempt }}
           path: ~/.cache/ottla-tests/runs/**/node-*.log

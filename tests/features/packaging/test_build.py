@@ -6,7 +6,6 @@ builder starts with a copy of it.
 
 import json
 import os
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -42,20 +41,16 @@ def make_image(tag: str, files: dict[str, Path]) -> None:
         run("docker", "rm", NAME)
 
 
-@pytest.fixture
-def micromamba_image() -> Iterator[str]:
-    program = shutil.which("micromamba")
-    if program is None:
-        pytest.skip("micromamba is missing, so the builder would compile RocksDB")
+@pytest.fixture(autouse=True)
+def base_image() -> Iterator[None]:
     containers.make_base_image()
-    make_image(f"{NAME}:micromamba", {"/usr/bin/micromamba": Path(program)})
-    yield f"{NAME}:micromamba"
-    run("docker", "image", "rm", "--force", *(f"{NAME}:{tag}" for tag in ("ottla", "rust", "micromamba")))
+    yield
+    run("docker", "image", "rm", "--force", *(f"{NAME}:{tag}" for tag in ("ottla", "rust")))
 
 
-def comes_up(clone: Path, work: Path, micromamba_image: str, rust_files: dict[str, Path]) -> None:
-    make_image(f"{NAME}:rust", rust_files | {"/root/.condarc": Path.home() / ".condarc"})
-    images = dict(BASE_IMAGE=containers.BASE_IMAGE, RUST_IMAGE=f"{NAME}:rust", MICROMAMBA_IMAGE=micromamba_image)
+def comes_up(clone: Path, work: Path, rust_files: dict[str, Path]) -> None:
+    make_image(f"{NAME}:rust", rust_files)
+    images = dict(BASE_IMAGE=containers.BASE_IMAGE, RUST_IMAGE=f"{NAME}:rust")
     (work / "local.yml").write_text(f"""services:
   broker-1: {{ports: !reset [], build: {{args: {json.dumps(images)}}}}}
   broker-2: {{ports: !reset []}}
@@ -73,19 +68,17 @@ def comes_up(clone: Path, work: Path, micromamba_image: str, rust_files: dict[st
         cluster.compose("down", "--volumes", "--timeout", "0")
 
 
-def test_docker_compose_up_works_in_a_clone_with_autocrlf_and_a_fake_cargo(
-    binary: Path, micromamba_image: str, tmp_path: Path
-) -> None:
+def test_docker_compose_up_works_in_a_clone_with_autocrlf_and_a_fake_cargo(binary: Path, tmp_path: Path) -> None:
     run("git", "clone", "--quiet", "--config", "core.autocrlf=true", ROOT, tmp_path / "clone")
     assert "w/crlf" not in run("git", "-C", tmp_path / "clone", "ls-files", "--eol")
     (tmp_path / "cargo").write_text(STAND_IN)
     (tmp_path / "cargo").chmod(0o755)
     run("strip", "-o", tmp_path / "ottla", binary)
     files = {"/usr/local/bin/cargo": tmp_path / "cargo", "/opt/ottla": tmp_path / "ottla"}
-    comes_up(tmp_path / "clone", tmp_path, micromamba_image, files)
+    comes_up(tmp_path / "clone", tmp_path, files)
 
 
-def test_docker_compose_up_compiles_the_image_in_a_fresh_clone(micromamba_image: str, tmp_path: Path) -> None:
+def test_docker_compose_up_compiles_the_image_in_a_fresh_clone(tmp_path: Path) -> None:
     toolchain = Path(run("rustc", "--print", "sysroot").strip())
     home = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"))
     # prepare.sh puts ~/.cargo/bin on the path, and rustc finds its libraries beside that.
@@ -93,4 +86,4 @@ def test_docker_compose_up_compiles_the_image_in_a_fresh_clone(micromamba_image:
     files |= {f"/root/.cargo/{name}": home / name for name in ("config.toml", "registry")}
     if target := os.environ.get("OTTLA_BUILT_TARGET"):
         files["/root/.cache/ottla-target/release"] = Path(target) / "release"
-    comes_up(ROOT, tmp_path, micromamba_image, files)
+    comes_up(ROOT, tmp_path, files)
