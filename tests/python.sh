@@ -7,7 +7,9 @@ tests=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cache=${OTTLA_TESTS_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ottla-tests}
 python=$(command -v python3 || true)
 [ -n "$python" ] || { echo "python.sh: python3 is missing: apt-get install python3 python3-venv" >&2; exit 1; }
-key=$( (cat "$tests"/requirements*.txt; "$python" -c 'import sys; print(sys.version, sys.prefix)') | sha256sum | cut -c1-16)
+# mypy reads the types of what the download of RocksDB imports.
+rocksdb=$tests/../deploy/rocksdb/requirements.txt
+key=$( (cat "$tests"/requirements*.txt "$rocksdb"; "$python" -c 'import sys; print(sys.version, sys.prefix)') | sha256sum | cut -c1-16)
 venv=$cache/venv-$key
 
 if [ ! -f "$venv/complete" ]; then
@@ -19,7 +21,7 @@ if [ ! -f "$venv/complete" ]; then
         rm -rf "$venv"
         "$python" -m venv "$venv"
         "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-deps --no-compile \
-            --requirement "$tests/requirements.txt" >&2
+            --requirement "$tests/requirements.txt" --requirement "$rocksdb" >&2
         # Install alternative versions of a package in separate directories, outside the default import path.
         for extra in "$tests"/requirements-*.txt; do
             name=${extra##*/requirements-}

@@ -24,7 +24,8 @@ use_test_compiler() { export OUTER_RUSTC_WRAPPER=${RUSTC_WRAPPER:-} RUSTC_WRAPPE
 
 step_lint() {
     cargo fmt --all --check &&
-        tests/python.sh -m ruff check --no-cache tests deploy/wheel &&
+        tests/python.sh -m ruff check --no-cache tests deploy &&
+        tests/python.sh -m mypy --strict --cache-dir "$OTTLA_CACHE/ottla-tests/mypy" deploy/rocksdb deploy/wheel/ottla &&
         in_profile clippy --workspace --all-targets -- --deny warnings &&
         in_profile run --quiet --package xtask -- tidy &&
         in_profile run --quiet --package xtask -- docs --check
@@ -82,7 +83,7 @@ step_one-build() {
 step_build() {
     in_profile build --workspace --exclude xtask --exclude ottla-model --exclude ottla-fuzz \
         --bins --example live ${full:+--example steady} || return
-    # The binary that ships must not contain the bugs planted for tests: docs/internals/mutants.md.
+    # The binary that ships must not contain the bugs planted for tests: tests/faults/mutants/README.md.
     ! grep --text --only-matching --max-count=1 OTTLA_MUTANT "$built/ottla"
 }
 
@@ -104,7 +105,7 @@ step_sim-fresh() {
     "$built/ottla-sim" hunt 90 --from $((16#${tree:0:7} + 1)) --keep-going "${options[@]}"
 }
 
-# Each planted bug must fail a scenario, and in a seed search violate the guarantee that docs/internals/mutants.md names.
+# Each planted bug must fail a scenario, and in a seed search violate the guarantee that tests/faults/mutants/README.md names.
 step_sim-mutants() {
     in_profile test --package ottla-model --features mutants --test mutants &&
         in_profile test --package ottla-chaos --features mutants --lib mutants &&
@@ -118,12 +119,11 @@ step_e2e() {
 }
 
 step_deny() {
-    local tools=$OTTLA_CACHE/ottla-tools
-    export PATH=$PATH:$tools/bin
-    # Compiling it takes six minutes on two cores.
-    command -v cargo-deny >/dev/null ||
-        micromamba create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge cargo-deny=0.19 ||
-        cargo install --locked --debug --root "$tools" cargo-deny || return
+    local tools=$OTTLA_CACHE/ottla-tools version=0.22.3
+    export PATH=$tools/bin:$PATH
+    # Compiling it takes six minutes on two cores, once.
+    [ "$(cargo-deny --version 2>/dev/null)" = "cargo-deny $version" ] ||
+        cargo install --locked --debug --force --root "$tools" "cargo-deny@$version" || return
     cargo deny check bans licenses sources || return
     if timeout 60 cargo deny fetch db; then
         cargo deny check advisories

@@ -87,7 +87,7 @@ class Cluster:
     #: What `verdict` has returned, or `None` if it was not called.
     last_verdict: Verdict | None
 
-    def __init__(self, *options: str | os.PathLike, directory: str | os.PathLike | None = None) -> None:
+    def __init__(self, *options: str | os.PathLike[str], directory: str | os.PathLike[str] | None = None) -> None:
         command = [find_binary(), "chaos", "--serve", *options]
         self.last_verdict = None
         self._log = tempfile.TemporaryFile("a+", errors="replace")
@@ -153,13 +153,15 @@ class Cluster:
         self._log.close()
 
     def _read_ready_line(self) -> dict[str, Any]:
+        assert self._process.stdin and self._process.stdout
         line = self._process.stdout.readline()
         if b'"bootstrap_servers"' not in line:
             self._process.stdin.close()
             self._process.stdin = None
             output = (line + self._process.stdout.read()).decode(errors="replace")
             raise OttlaError(f"the cluster did not start:\n{self._read_log()}{output}")
-        return json.loads(line)
+        ready: dict[str, Any] = json.loads(line)
+        return ready
 
     def _post(self, path: str, body: str = "") -> dict[str, Any]:
         if self.last_verdict is not None or self._log.closed:
@@ -169,7 +171,7 @@ class Cluster:
         try:
             connection.request("POST", path, body.encode(), {"Authorization": f"Bearer {self._token}"})
             response = connection.getresponse()
-            document = json.load(response)
+            document: dict[str, Any] = json.load(response)
         except (OSError, http.client.HTTPException) as error:
             raise OttlaError(f"the cluster has ended:\n{self._read_log()}") from error
         finally:
