@@ -19,7 +19,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=400, help="maximum simulator seeds per mutant (default: 400)")
     parser.add_argument("--only", choices=("simulation", "live"), help="run only the simulator or only real processes")
     parser.add_argument("--binary", type=Path, help="a server already built with the mutants feature")
-    parser.add_argument("--page", type=Path, help="update the results table in this file (docs/internals/mutants.md)")
+    parser.add_argument("--page", type=Path, help="update the table in this file (tests/faults/mutants/README.md)")
     arguments = parser.parse_args()
     console = Console()
     wanted = chosen(arguments.mutants)

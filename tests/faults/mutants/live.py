@@ -51,7 +51,7 @@ class LiveResult:
         return ", ".join(self.rules + self.errors) or "nothing"
 
     def cell(self) -> str:
-        """Formats the result as a table cell for docs/internals/mutants.md."""
+        """Formats the result as a table cell for tests/faults/mutants/README.md."""
         fitting = [rule for rule in self.rules if rule in self.expected]
         return f"{', '.join(fitting)}: `{self.scenario}`, {self.seconds:.0f} s" if fitting else "**survives**"
 

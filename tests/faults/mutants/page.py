@@ -1,4 +1,4 @@
-"""Updates the results table in docs/internals/mutants.md, keeping the cells of mutants that did not run."""
+"""Updates the results table in tests/faults/mutants/README.md, keeping the cells of mutants that did not run."""
 
 from collections.abc import Mapping
 from pathlib import Path

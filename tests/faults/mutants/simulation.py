@@ -31,7 +31,7 @@ class SimResult:
         return (self.caught_by is None) == (self.name == BASELINE)
 
     def cell(self) -> str:
-        """Formats the result as a table cell for docs/internals/mutants.md."""
+        """Formats the result as a table cell for tests/faults/mutants/README.md."""
         seeds = f"{self.seeds} seed{'s' if self.seeds > 1 else ''}, {self.events:,} events"
         return f"{self.caught_by}: {seeds}" if self.caught_by else f"**survives** {seeds}"
 

@@ -12,7 +12,7 @@ from faults.mutants import page, simulation
 from faults.mutants.catalogue import MUTANTS
 
 ROOT = Path(__file__).parents[3]
-PAGE = ROOT / "docs/internals/mutants.md"
+PAGE = ROOT / "tests/faults/mutants/README.md"
 
 
 class TestLists:
