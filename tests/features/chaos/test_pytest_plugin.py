@@ -77,7 +77,7 @@ def test_a_group_that_is_behind_fails_the_run_unless_the_test_has_closed_it(ottl
 
 @pytest.mark.full
 def test_pytest_lists_what_a_passing_verdict_has_not_checked(tmp_path: Path) -> None:
-    guide = (Path(__file__).parents[3] / "docs/guide/pytest.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs/guide/chaos.md").read_text()
     (tmp_path / "test_guide.py").write_text(guide.split("```python\n")[1].split("```")[0])
     command = [sys.executable, "-m", "pytest", "-p", "ottla.pytest_plugin", "-p", "no:cacheprovider", "test_guide.py"]
     environment = os.environ | {"PYTHONPATH": str(Path(ottla_package.__file__).parents[1])}

@@ -1,4 +1,4 @@
-"""The commands in docs/guide/kafka-tutorials.md work in the order in which the page lists them."""
+"""The commands in docs/guide/from-kafka.md work in the order in which the page lists them."""
 
 import re
 import shlex
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from harness.cli import Cli
 
-PAGE = Path(__file__).parents[3] / "docs/guide/kafka-tutorials.md"
+PAGE = Path(__file__).parents[3] / "docs/guide/from-kafka.md"
 
 
 def test_every_command_of_the_tutorial_page_succeeds(cli: Cli) -> None:
