@@ -8,7 +8,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not respond to scrapes."
-          runbook: docs/operations/runbook.md#ottlanodedown
+          runbook: docs/operations/monitoring.md#ottlanodedown
 
       - alert: OttlaBrokerFenced
         expr: ottla_broker_fenced == 1
@@ -16,7 +16,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is running but fenced."
-          runbook: docs/operations/runbook.md#ottlabrokerfenced
+          runbook: docs/operations/monitoring.md#ottlabrokerfenced
 
       - alert: OttlaNodeImpaired
         expr: >-
@@ -26,7 +26,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ with $labels.kind }}{{ . }}{{ else }}no response from {{ $labels.role }} {{ $labels.peer }}{{ end }}."
-          runbook: docs/operations/runbook.md#ottlanodeimpaired
+          runbook: docs/operations/monitoring.md#ottlanodeimpaired
 
       - alert: OttlaNoActiveController
         expr: >-
@@ -36,14 +36,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The cluster has no single active controller."
-          runbook: docs/operations/runbook.md#ottlanoactivecontroller
+          runbook: docs/operations/monitoring.md#ottlanoactivecontroller
 
       - alert: OttlaStaleMetadata
         expr: ottla_metadata_stale_seconds > 60
         labels: {severity: critical}
         annotations:
           summary: "The metadata of {{ $labels.instance }} is stale."
-          runbook: docs/operations/runbook.md#ottlastalemetadata
+          runbook: docs/operations/monitoring.md#ottlastalemetadata
 
       - alert: OttlaOfflinePartitions
         expr: >-
@@ -53,7 +53,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions have no leader."
-          runbook: docs/operations/runbook.md#ottlaofflinepartitions
+          runbook: docs/operations/monitoring.md#ottlaofflinepartitions
 
       - alert: OttlaUnderMinIsr
         expr: sum by (kafka_cluster) (kafka_server_replicamanager_underminisrpartitioncount) > 0
@@ -61,7 +61,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions reject acks=all writes."
-          runbook: docs/operations/runbook.md#ottlaunderminisr
+          runbook: docs/operations/monitoring.md#ottlaunderminisr
 
       - alert: OttlaUnderReplicatedPartitions
         expr: sum by (kafka_cluster) (kafka_server_replicamanager_underreplicatedpartitions) > 0
@@ -69,7 +69,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions have a replica out of sync."
-          runbook: docs/operations/runbook.md#ottlaunderreplicatedpartitions
+          runbook: docs/operations/monitoring.md#ottlaunderreplicatedpartitions
 
       - alert: OttlaPossibleDataLoss
         expr: >-
@@ -79,14 +79,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A leader was elected that may lack acknowledged records."
-          runbook: docs/operations/runbook.md#ottlapossibledataloss
+          runbook: docs/operations/monitoring.md#ottlapossibledataloss
 
       - alert: OttlaLogDirectoryOffline
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         labels: {severity: critical}
         annotations:
           summary: "The log directory of {{ $labels.instance }} has failed."
-          runbook: docs/operations/runbook.md#ottlalogdirectoryoffline
+          runbook: docs/operations/monitoring.md#ottlalogdirectoryoffline
 
       - alert: OttlaJournalVolumeDegraded
         expr: ottla_log_dir_journal_volume_degraded > 0
@@ -94,7 +94,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The journal volume of {{ $labels.instance }} is full or has failed."
-          runbook: docs/operations/runbook.md#ottlajournalvolumedegraded
+          runbook: docs/operations/monitoring.md#ottlajournalvolumedegraded
 
       - alert: OttlaDiskFilling
         expr: ottla_log_dir_free_bytes / ottla_log_dir_size_bytes < 0.15
@@ -102,7 +102,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk free."
-          runbook: docs/operations/runbook.md#ottladiskfilling
+          runbook: docs/operations/monitoring.md#ottladiskfilling
 
       - alert: OttlaBalancerBlocked
         expr: max by (kafka_cluster) (ottla_balancer_blocked_partitions) > 0
@@ -110,7 +110,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions need a move that the balancer cannot make."
-          runbook: docs/operations/runbook.md#ottlabalancerblocked
+          runbook: docs/operations/monitoring.md#ottlabalancerblocked
 
       - alert: OttlaLongMaintenance
         expr: max by (kafka_cluster) (ottla_controller_maintenance_brokers) > 0
@@ -118,7 +118,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A broker has been in maintenance for four hours."
-          runbook: docs/operations/runbook.md#ottlalongmaintenance
+          runbook: docs/operations/monitoring.md#ottlalongmaintenance
 
       - alert: OttlaDamagedReplicas
         expr: ottla_broker_damaged_replicas > 0
@@ -126,7 +126,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt replicas."
-          runbook: docs/operations/runbook.md#ottladamagedreplicas
+          runbook: docs/operations/monitoring.md#ottladamagedreplicas
 
       - alert: OttlaBucketUnusable
         expr: ottla_remote_up == 0
@@ -134,7 +134,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has a problem with the bucket, the backup or a restore."
-          runbook: docs/operations/runbook.md#ottlabucketunusable
+          runbook: docs/operations/monitoring.md#ottlabucketunusable
 
       - alert: OttlaBackupStale
         expr: min by (kafka_cluster) (ottla_backup_age_seconds) > 600
@@ -142,7 +142,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster has no complete restore point of the last ten minutes."
-          runbook: docs/operations/runbook.md#ottlabackupstale
+          runbook: docs/operations/monitoring.md#ottlabackupstale
 
       - alert: OttlaMirrorProblem
         expr: max by (kafka_cluster, mirror) (ottla_mirror_problems) > 0
@@ -150,7 +150,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} has a problem."
-          runbook: docs/operations/runbook.md#ottlamirrorproblem
+          runbook: docs/operations/monitoring.md#ottlamirrorproblem
 
       - alert: OttlaMirrorLagging
         expr: min by (kafka_cluster, mirror) (ottla_mirror_lag_seconds) > 300
@@ -158,7 +158,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} is more than five minutes behind its source."
-          runbook: docs/operations/runbook.md#ottlamirrorlagging
+          runbook: docs/operations/monitoring.md#ottlamirrorlagging
 
       - alert: OttlaClockSkew
         expr: abs(ottla_broker_clock_skew_seconds) > 30 or ottla_broker_clock_expiry_lag_seconds > 600
@@ -166,7 +166,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster does not confirm the clock of {{ $labels.instance }}."
-          runbook: docs/operations/runbook.md#ottlaclockskew
+          runbook: docs/operations/monitoring.md#ottlaclockskew
 
       - alert: OttlaConsumerGroupStopped
         expr: >-
@@ -177,7 +177,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumergroup }} has lost all members and is {{ $value | humanizeDuration }} behind."
-          runbook: docs/operations/runbook.md#ottlaconsumergroupstopped
+          runbook: docs/operations/monitoring.md#ottlaconsumergroupstopped
 
       # The cause is left out of the comparison, so that a change of the cause does not restart the wait.
       - alert: OttlaConsumerGroupStuck
@@ -186,7 +186,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumergroup }} is stuck. `ottla group describe` says why."
-          runbook: docs/operations/runbook.md#ottlaconsumergroupstuck
+          runbook: docs/operations/monitoring.md#ottlaconsumergroupstuck
 
       - alert: OttlaConsumerLag
         expr: max by (kafka_cluster, consumergroup) (max_over_time(ottla_consumergroup_lag_seconds[1m])) > 300
@@ -194,7 +194,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind."
-          runbook: docs/operations/runbook.md#ottlaconsumerlag
+          runbook: docs/operations/monitoring.md#ottlaconsumerlag
 
       - alert: OttlaSlowProduce
         expr: >-
@@ -203,7 +203,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The p99 produce latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}."
-          runbook: docs/operations/runbook.md#ottlaslowproduce
+          runbook: docs/operations/monitoring.md#ottlaslowproduce
 
       - alert: OttlaLongTransaction
         expr: ottla_transactions_oldest_open_seconds > 600
@@ -211,7 +211,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A transaction on {{ $labels.instance }} has been open for {{ $value | humanizeDuration }}."
-          runbook: docs/operations/runbook.md#ottlalongtransaction
+          runbook: docs/operations/monitoring.md#ottlalongtransaction
 
       - alert: OttlaCompactionFailing
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
@@ -219,7 +219,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot compact {{ $value }} partitions."
-          runbook: docs/operations/runbook.md#ottlacompactionfailing
+          runbook: docs/operations/monitoring.md#ottlacompactionfailing
 
       - alert: OttlaCertificateExpiring
         expr: ottla_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -227,7 +227,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
-          runbook: docs/operations/runbook.md#ottlacertificateexpiring
+          runbook: docs/operations/monitoring.md#ottlacertificateexpiring
 
       - alert: OttlaFileDescriptorsLow
         expr: process_open_fds{kafka_cluster!=""} / process_max_fds > 0.9
@@ -235,7 +235,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is running out of file descriptors."
-          runbook: docs/operations/runbook.md#ottlafiledescriptorslow
+          runbook: docs/operations/monitoring.md#ottlafiledescriptorslow
 
       # A single tenant is refused at 0.75.
       - alert: OttlaStoredStateFilling
@@ -246,7 +246,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit on {{ $labels.resource }}."
-          runbook: docs/operations/runbook.md#ottlastoredstatefilling
+          runbook: docs/operations/monitoring.md#ottlastoredstatefilling
 
       - alert: OttlaMetricsDropped
         expr: ottla_metrics_dropped_series > 0
@@ -254,4 +254,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} omits {{ $value }} series."
-          runbook: docs/operations/runbook.md#ottlametricsdropped
+          runbook: docs/operations/monitoring.md#ottlametricsdropped

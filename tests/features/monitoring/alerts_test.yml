@@ -113,12 +113,12 @@ tests:
         eval_time: 19m
         exp_alerts:
           - exp_labels: {kafka_cluster: a, instance: n1, kind: demoted, severity: warning}
-            exp_annotations: {summary: "n1: demoted.", runbook: "docs/operations/runbook.md#ottlanodeimpaired"}
+            exp_annotations: {summary: "n1: demoted.", runbook: "docs/operations/monitoring.md#ottlanodeimpaired"}
       - alertname: OttlaNodeImpaired
         eval_time: 29m
         exp_alerts:
           - exp_labels: {kafka_cluster: a, instance: n1, role: controller, peer: "2", severity: warning}
             exp_annotations:
               summary: "n1: no response from controller 2."
-              runbook: docs/operations/runbook.md#ottlanodeimpaired
+              runbook: docs/operations/monitoring.md#ottlanodeimpaired
       - {alertname: OttlaNodeImpaired, eval_time: 39m, exp_alerts: []}

@@ -125,7 +125,7 @@ def test_promtool_accepts_the_configuration_and_fires_the_other_alerts() -> None
 def test_every_alert_has_a_runbook_entry_and_uses_published_metrics() -> None:
     rules = (MONITORING / "alerts.yml").read_text()
     alerts = re.findall(r"alert: (\w+)", rules)
-    assert alerts == re.findall(r"^## (\w+)", (ROOT / "docs/operations/runbook.md").read_text(), re.MULTILINE)
-    assert re.findall(r"runbook\.md#(\w+)", rules) == [alert.lower() for alert in alerts]
+    assert alerts == re.findall(r"^### (\w+)", (ROOT / "docs/operations/monitoring.md").read_text(), re.MULTILINE)
+    assert re.findall(r"docs/operations/monitoring\.md#(\w+)", rules) == [alert.lower() for alert in alerts]
     used = {name.removesuffix("_bucket") for name in re.findall(r"\b(?:kafka|ottla|process)_\w+", rules)}
     assert used - set((ROOT / "crates/node/server/src/metrics/names.txt").read_text().split()) == {"kafka_cluster"}

@@ -1,4 +1,4 @@
-"""Runs the procedure of docs/operations/securing.md under load, with the settings taken from that page."""
+"""Secures a running cluster under load, with the settings taken from docs/operations/security.md."""
 
 import re
 import socket
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from features.security import grpc
+from features.security import grpc, page
 from harness import http, topics
 from harness.audit import audit_load
 from harness.credentials import Credentials
@@ -15,13 +15,11 @@ from harness.ottla import OttlaProcesses
 from harness.ports import free_block
 from harness.waiting import until
 
-_PAGE = Path(__file__).parents[3] / "docs/operations/securing.md"
-
 
 class _Procedure:
     def __init__(self, cluster: OttlaProcesses, credentials: Credentials) -> None:
         self._cluster, self._credentials = cluster, credentials
-        self.steps = re.findall(r"```properties\n(.*?)```", _PAGE.read_text(), re.DOTALL)
+        self.steps = page.blocks("Securing a running cluster", "properties")
         #: The test's port for each port on the page, by node.
         self.ports = {
             node.id: {9092: node.kafka_port, 9093: node.controller_port} | {p: free_block(1) for p in range(9094, 9097)}
