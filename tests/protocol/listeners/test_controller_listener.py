@@ -67,7 +67,7 @@ def test_tools_see_the_quorum_while_no_broker_runs(start_cluster: Callable[..., 
         return kafka.tool(kafka.kafka_home(), f"kafka-{name}.sh", *line.format(option).split())
 
     assert re.search(rf"LeaderId:\s+{active}", tool("metadata-quorum", "{} describe --status"))
-    assert re.search(r"ottla.version.*FinalizedVersionLevel: 4", tool("features", "{} describe"))
+    assert re.search(r"ottla.version.*FinalizedVersionLevel: 5", tool("features", "{} describe"))
     assert tool("cluster", "list-endpoints {}").count("controller") == 3
     tool("configs", "{} --alter --entity-type brokers --entity-default --add-config log.retention.ms=123456")
     assert "log.retention.ms=123456" in tool("configs", "{} --describe --entity-type brokers --entity-default")

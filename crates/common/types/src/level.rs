@@ -48,7 +48,7 @@ impl Levels {
     /// The feature levels that this binary supports by default.
     pub const STABLE: Levels = Levels {
         min: Level::V2,
-        max: Level::V4,
+        max: Level::V5,
     };
     /// What this binary supports with `ottla.unstable.levels.enable`: one level more.
     pub const UNSTABLE: Levels = Levels {
