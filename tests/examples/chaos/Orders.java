@@ -23,7 +23,7 @@ public class Orders {
         String mode = arguments.length > 0 ? arguments[0] : "correct";
         Map<String, Object> producer = switch (mode) {
             case "correct" -> Map.of(); // The defaults are acks=all and idempotence.
-            case "acks-1" -> Map.of("acks", "1"); // Loses what a leader acknowledged but had not replicated.
+            case "acks-1" -> Map.of("acks", "1", "retries", "0"); // Loses records on Kafka, or without fsync.
             case "no-idempotence" -> Map.of("enable.idempotence", false); // A retry can duplicate or reorder records.
             default -> throw new IllegalArgumentException("unknown mode " + mode);
         };

@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 MODE = sys.argv[1] if len(sys.argv) > 1 else "correct"
 PRODUCER = {
     "correct": {"enable.idempotence": True},
-    "acks-1": {"acks": 1},  # Loses what a leader acknowledged but had not replicated.
+    "acks-1": {"acks": 1, "retries": 0},  # On Kafka, or without fsync, loses what a leader had not replicated.
     "no-idempotence": {"acks": "all"},  # The default: a retry can duplicate or reorder records.
 }[MODE]
 # The default timeout makes the client wait 60 s for a frozen leader.

@@ -75,7 +75,7 @@ def _allowed_harms(client: Client, fault: Fault) -> set[Harm]:
         return {Harm.FAILED, Harm.FATAL}  # A request or the transaction may time out.
     match client.durability:
         case Durability.ACKS_1:
-            return {Harm.LOST, Harm.TWICE, Harm.REORDERED, Harm.FAILED}
+            return {Harm.TWICE, Harm.REORDERED, Harm.FAILED}
         case Durability.ACKS_ALL:
             return {Harm.TWICE, Harm.REORDERED}
         case Durability.IDEMPOTENT:

@@ -21,10 +21,10 @@ _LIMIT_S = 30
 
 
 @pytest.mark.isolated("net", "mount")
-@pytest.mark.parametrize("acks", [1, -1])
-def test_a_deposed_leader_fails_a_pending_batch_that_the_new_leader_lacks(binary: Path, acks: int) -> None:
+@pytest.mark.parametrize(("acks", "flush"), [(1, "1"), (1, "1000000"), (-1, "1")])
+def test_a_deposed_leader_fails_a_pending_batch_that_the_new_leader_lacks(binary: Path, acks: int, flush: str) -> None:
     links = Network((1, 2, 3, _CONTROLLER))
-    cluster = OttlaProcesses(binary, controllers=1, hosts=links.hosts)
+    cluster = OttlaProcesses(binary, controllers=1, hosts=links.hosts, extra={"log.flush.interval.messages": flush})
     cluster.launch = {node: links.launch(node) for node in links.hosts}
     with cluster:
         leader, successor, _ = _create_topic(cluster)

@@ -28,11 +28,19 @@ def _sample(language: str, mode: str) -> list[str | Path]:
     return [*java.command(_SAMPLES / "Orders.java"), mode]
 
 
-def _run(binary: Path, directory: Path, scenario: str, command: list[str | Path], code: int) -> dict[str, Any]:
+def _isolations(language: str) -> str:
+    # A JVM that has only just started may send nothing during the first round.
+    return "wait 1s\n" + _ISOLATION * (1 if language == "python" else 3)
+
+
+def _run(
+    binary: Path, directory: Path, scenario: str, command: list[str | Path], code: int, *options: str
+) -> dict[str, Any]:
     """Returns the report's clients by name, each with its findings."""
     (directory / "scenario.txt").write_text(scenario)
     result = subprocess.run(
-        [binary, "chaos", "-o", "json", "--topic=orders", "--scenario=scenario.txt", "--keep-going", "--", *command],
+        [binary, "chaos", "-o=json", "--topic=orders", "--scenario=scenario.txt", "--keep-going", *options, "--",
+         *command],
         cwd=directory, env=os.environ | {"TMPDIR": str(directory)},
         stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False,
     )
@@ -63,11 +71,17 @@ def test_a_correct_sample_application_survives_the_faults_that_break_the_buggy_o
 @pytest.mark.parametrize("language", [
     pytest.param("python", marks=pytest.mark.quick), pytest.param("java", marks=pytest.mark.kafka_home),
 ])
-def test_acks_1_loses_acknowledged_records(binary: Path, workspace: Path, language: str) -> None:
-    # A JVM that has only just started may send nothing during the first round.
-    scenario = "wait 1s\n" + _ISOLATION * (1 if language == "python" else 3)
-    clients = _run(binary, workspace, scenario, _sample(language, "acks-1"), 1)
-    assert _failures(clients["checkout"])["lost"] == "Set acks=all."
+def test_acks_1_loses_nothing_and_gets_a_warning_about_kafka(binary: Path, workspace: Path, language: str) -> None:
+    clients = _run(binary, workspace, _isolations(language), _sample(language, "acks-1"), 0)
+    warnings = [finding["description"] for finding in clients["checkout"]["findings"]]
+    assert any("on Kafka" in warning and "acks=1" in warning for warning in warnings), warnings
+
+
+@_LANGUAGES
+def test_acks_1_loses_acknowledged_records_without_fsync(binary: Path, workspace: Path, language: str) -> None:
+    no_fsync = "--override=log.flush.interval.messages=1000000"
+    clients = _run(binary, workspace, _isolations(language), _sample(language, "acks-1"), 1, no_fsync)
+    assert _failures(clients["checkout"])["lost"].startswith("Set acks=all.")
     assert not _failures(clients["billing"])
 
 

@@ -141,7 +141,7 @@ impl<S: StateMachine> Batcher<S> {
 /// replication (guarantee `committed-offsets-survive`).
 pub(crate) fn acks() -> Acks {
     if active(Mutant::CommitBeforeReplication) {
-        Acks::Leader
+        Acks::None
     } else {
         Acks::All
     }

@@ -159,6 +159,7 @@ impl Steps {
             match work {
                 Work::Append(ticket, ..) => {
                     let produced = Produced {
+                        acks: ottla_broker::Acks::All,
                         base_offset: Offset::ZERO,
                         leader_epoch: self.replica.lock().leader_epoch,
                         log_append_time: None,

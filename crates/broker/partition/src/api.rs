@@ -1,22 +1,38 @@
 //! The results and errors of clients' requests to a replica. Each produce error states whether the write
 //! may still take effect (guarantee `rejected-means-not-written`).
 
-use ottla_types::{BrokerId, LeaderEpoch, Offset, WallClockMs};
+use ottla_types::{BrokerId, FlushMode, LeaderEpoch, Offset, WallClockMs};
 
 /// How far a batch must be replicated before the producer gets its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// The producer expects no response (acks=0).
+    /// The request completes at the append, and promises nothing (acks=0).
     None,
-    /// Respond once the leader has appended the batch (acks=1).
+    /// Respond once the leader has appended the batch (acks=1). See [`Acks::in_effect`].
     Leader,
     /// Respond once every in-sync replica stores the batch (acks=all).
     All,
 }
 
+impl Acks {
+    /// Returns the level at which a partition with this many `replicas` answers the request.
+    ///
+    /// With fsync an acknowledgement has one meaning, because `acks=1` is the default of several
+    /// clients (guarantee `acked-means-replicated`). A lone replica also waits for its high
+    /// watermark, so that an acknowledged record can be read at once, as on Kafka.
+    pub(crate) fn in_effect(self, flush_mode: FlushMode, replicas: usize) -> Acks {
+        match self {
+            Acks::Leader if flush_mode == FlushMode::Fsync || replicas == 1 => Acks::All,
+            acks => acks,
+        }
+    }
+}
+
 /// The result of a successful produce to one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Produced {
+    /// The level at which the batch was acknowledged, which may be above the requested one.
+    pub acks: Acks,
     /// Offset of the batch's first record. For a duplicate, this is the offset of the original
     /// batch.
     pub base_offset: Offset,

@@ -62,7 +62,10 @@ impl Partition {
             }
             None => self.produces.take_all(),
         };
-        for (position, queued) in taken.batches.into_iter().enumerate() {
+        let replicas = self.replica.leader().map(|leader| leader.replicas().len());
+        for (position, mut queued) in taken.batches.into_iter().enumerate() {
+            let acks = &mut queued.ticket.acks;
+            *acks = acks.in_effect(self.settings.flush_mode, replicas.unwrap_or(0));
             let may_append = may_append && position < taken.accepted;
             let checked = self.check_may_append(env, &queued);
             let checked = checked.and(may_append.then_some(()).ok_or(ProduceError::Throttled));

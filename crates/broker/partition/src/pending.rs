@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use ottla_budget::{Budget, Lease, Tenant};
 use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
-use ottla_replication::{Leader, Replica};
+use ottla_replication::Replica;
 use ottla_storage::Appended;
 use ottla_types::{MonotonicMs, Offset};
 
@@ -134,6 +134,7 @@ impl PendingProduces {
         let leader_epoch = cx.leader_epoch();
         for ((ticket, _), appended) in tickets.into_iter().zip(appended) {
             let produced = Produced {
+                acks: ticket.acks,
                 base_offset: appended.base_offset,
                 leader_epoch,
                 log_append_time: appended.log_append_time,
@@ -151,14 +152,7 @@ impl PendingProduces {
         produced: Produced,
         end_offset: Offset,
     ) {
-        // On Kafka, the record of a lone replica can be read as soon as it is acknowledged, and the tests
-        // of clients rely on that. Here it becomes readable when it is synced.
-        let is_alone = |leader: &Leader| leader.replicas().len() == 1;
-        let acks = match ticket.acks {
-            Acks::Leader if replica.leader().is_some_and(is_alone) => Acks::All,
-            acks => acks,
-        };
-        match acks {
+        match ticket.acks {
             Acks::None | Acks::Leader => self.ready.push((ticket, produced)),
             Acks::All if active(Mutant::AckBeforeReplication) => {
                 self.ready.push((ticket, produced));

@@ -135,12 +135,13 @@ impl BatchChecks {
             return Ok(BatchVerdict::New(None));
         }
         if !header.attributes.is_control() {
-            return self.check_data_batch(cx, now, header, input.condition);
+            return self.check_data_batch(cx, now, input);
         }
         Ok(match transactions.check_marker(cx, now, input)? {
             MarkerVerdict::New(id) => BatchVerdict::New(id),
             MarkerVerdict::Duplicate(base_offset) => BatchVerdict::Duplicate {
                 original: Produced {
+                    acks: input.ticket.acks,
                     base_offset,
                     leader_epoch: cx.leader_epoch(),
                     log_append_time: None,
@@ -177,9 +178,9 @@ impl BatchChecks {
         &mut self,
         cx: Context<'_>,
         now: MonotonicMs,
-        header: &BatchHeader,
-        condition: AppendCondition,
+        input: &ProduceInput,
     ) -> Result<BatchVerdict, ProduceError> {
+        let header = &input.header;
         let log = cx.log.get().ok_or(ProduceError::Storage)?;
         let log_start_offset = cx.first_offset();
         let rejected = &mut self.rejected;
@@ -190,7 +191,7 @@ impl BatchChecks {
                 // that an earlier batch was rejected (guarantee `idempotent-writes`). Version 2
                 // transactions start at 0.
                 let has_gap = rejected.blocks(now, batch)
-                    || (condition == AppendCondition::Added && header.base_sequence != 0);
+                    || (input.condition == AppendCondition::Added && header.base_sequence != 0);
                 if has_gap && !log.knows_producer(header.producer_id) {
                     return Err(rejected.gap_error(now, batch));
                 }
@@ -209,6 +210,7 @@ impl BatchChecks {
                 _,
             ) => {
                 let original = Produced {
+                    acks: input.ticket.acks,
                     base_offset,
                     leader_epoch: cx.leader_epoch(),
                     log_append_time: Some(WallClockMs(timestamp)),

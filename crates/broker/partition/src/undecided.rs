@@ -94,6 +94,7 @@ mod tests {
             let batch = WaitingProduce {
                 end_offset: Offset::saturating(1),
                 produced: Produced {
+                    acks: Acks::All,
                     base_offset: Offset::ZERO,
                     leader_epoch: LeaderEpoch::ZERO,
                     log_append_time: None,

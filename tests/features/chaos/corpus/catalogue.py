@@ -80,7 +80,10 @@ APPLICATIONS = (
         "revoke-commits", "commits an unbooked batch on revocation", (*_AUDITED, "--instances=2"),
         _python(SOURCES / "revoke_commits.py"),
     ),
-    Application("leader-ack", "confirms with acks=1", ("--topic=orders",), _python(SOURCES / "leader_ack.py")),
+    Application(
+        "leader-ack", "confirms with acks=1 on a topic without fsync",
+        ("--topic=orders", "--override=log.flush.interval.messages=1000000"), _python(SOURCES / "leader_ack.py"),
+    ),
     Application("checkpoint-file", "saves its offsets late", _AUDITED, _python(SOURCES / "checkpoint_file.py")),
     Application("memory-filter", "forgets the ids it has seen", _EXACTLY_ONCE, _python(SOURCES / "memory_filter.py")),
     Application(

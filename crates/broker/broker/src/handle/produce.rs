@@ -2,7 +2,7 @@
 //!
 //! A leader that has been replaced without knowing it sees false sequence gaps, and accepts batches
 //! that its successor lacks. So it confirms its leadership before it reports a gap, and before it
-//! reports an acks=1 success while its metadata is stale (ADR 54).
+//! reports an unreplicated acks=1 success while its metadata is stale (ADR 54).
 
 use std::{sync::Arc, time::Duration};
 
@@ -100,9 +100,9 @@ impl BrokerHandle {
         Some(self.clock().instant() + time_left)
     }
 
-    /// Turns a success into an error if this broker no longer leads, because its successor may lack the
-    /// batch. The success is kept if that is still unknown at `limit`, and times out if the request's
-    /// `deadline` comes first.
+    /// Turns the success of an unreplicated batch into an error if this broker no longer leads, because
+    /// its successor may lack the batch. The success is kept if that is still unknown at `limit`, and
+    /// times out if the request's `deadline` comes first.
     async fn confirm_success(
         &self,
         id: PartitionId,
@@ -111,6 +111,9 @@ impl BrokerHandle {
         deadline: Instant,
     ) -> ProduceResult {
         let produced = result?;
+        if produced.acks == Acks::All {
+            return Ok(produced);
+        }
         match self
             .check_leadership(id, produced, limit.min(deadline))
             .await

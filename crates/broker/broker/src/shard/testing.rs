@@ -41,7 +41,7 @@ pub(super) fn id(topic: u128, partition: i32) -> PartitionId {
 }
 
 /// Returns the state of a partition whose only in-sync replica is on `broker`. The rig is broker 1. A
-/// second replica is absent, so that `acks=1` is answered at the append, and not after the sync.
+/// second replica is absent.
 pub(super) fn on(broker: i32) -> PartitionRecord {
     ottla_metadata::StoredPartition {
         replicas: vec![BrokerId(broker), BrokerId(99)],
@@ -164,7 +164,7 @@ impl Rig {
         let mut appends =
             self.parts
                 .handle()
-                .append(Vec::from_iter(entries), Acks::Leader, deadline);
+                .append(Vec::from_iter(entries), Acks::None, deadline);
         Box::pin(async move {
             (&mut appends).await;
             appends.completion.take()

@@ -104,7 +104,7 @@ async fn a_blocked_follower_sends_its_consumers_back_to_the_leader_and_catches_u
     let follower = cluster.handle(leader.broker_id().get() % 3 + 1);
     let frozen = Frozen::new(&cluster.memory[&follower.broker_id().get()]);
 
-    produce(&leader, id, "second", Acks::Leader).await.unwrap();
+    produce(&leader, id, "second", Acks::None).await.unwrap();
     let error = answered(fetch_error(&follower, id)).await;
     let FetchError::NotServed(NotServed::NotLeader(Some((named, _)))) = error else {
         panic!("{error:?}");

@@ -107,7 +107,9 @@ fn merge(row: &mut DescribedClient, other: &DescribedClient) {
 pub fn explain_risk(risk: &str) -> &'static str {
     match risk {
         "acks=0" => "The producer does not learn of lost records. Set acks=all.",
-        "acks=1" => "Acknowledged records are lost if the leader fails. Set acks=all.",
+        "acks=1" => {
+            "On Kafka, and on a topic without fsync, a failover can lose acknowledged records. Set acks=all."
+        }
         "no idempotence" => {
             "A retry can duplicate or reorder records. Set enable.idempotence=true."
         }

@@ -11,7 +11,7 @@ use crate::config::ClientConfig;
 pub enum Acks {
     /// `acks=0`: do not wait for a response.
     None,
-    /// `acks=1`: wait for the leader only.
+    /// `acks=1`: wait for the leader only. On a topic with fsync, Ottla treats it as `acks=all`.
     Leader,
     /// `acks=all`: wait for every in-sync replica.
     #[default]

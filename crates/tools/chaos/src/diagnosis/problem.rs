@@ -29,7 +29,7 @@ pub(super) enum Problem {
     Redelivered,
     StalledOnLeader,
     StalledOnGroup,
-    RiskyAcks,
+    RiskyAcks { acks: i16 },
     RiskyRetries,
     Resent,
     WriteGap { was_waiting: bool },
@@ -66,7 +66,7 @@ impl Problem {
             Problem::Abandoned => FindingKind::Abandoned,
             Problem::Redelivered => FindingKind::Redelivered,
             Problem::StalledOnLeader | Problem::StalledOnGroup => FindingKind::Stalled,
-            Problem::RiskyAcks | Problem::RiskyRetries => FindingKind::RiskySetting,
+            Problem::RiskyAcks { .. } | Problem::RiskyRetries => FindingKind::RiskySetting,
             Problem::Resent => FindingKind::Resent,
             Problem::WriteGap { .. } => FindingKind::WriteGap,
             Problem::OffsetsOutsideTransaction => FindingKind::OffsetsOutsideTransaction,
@@ -94,12 +94,15 @@ impl Problem {
                 format!("{records} sent with acks=0 and never stored"),
                 "With acks=0 the client does not learn whether a broker received a record.",
             ),
-            Problem::Lost { acks: 1, .. } => (
-                format!("{records} acknowledged and then lost"),
-                "With acks=1 the leader acknowledges before its followers have the record, and a new leader lacks it.",
+            Problem::Lost {
+                acks: 1,
+                durability: Durability::NoFsync,
+            } => (
+                format!("{records} acknowledged with acks=1 and then lost"),
+                "On a topic without fsync, the leader acknowledges acks=1 before its followers have the record.",
             ),
             Problem::Lost { durability, .. } => (
-                format!("{records} acknowledged with acks=all and then lost"),
+                format!("{records} acknowledged and then lost"),
                 durability.explain().0,
             ),
             Problem::Duplicated { is_idempotent } => (
@@ -189,9 +192,14 @@ impl Problem {
                  the consumer's own earlier session, until that session times out."
                 );
             }
-            Problem::RiskyAcks => {
+            Problem::RiskyAcks { acks: 1 } => {
+                return "No loss was seen in this run. But on Kafka, and on a topic without fsync, a \
+                 failover can lose records that were acknowledged with acks=1."
+                    .to_owned();
+            }
+            Problem::RiskyAcks { acks } => {
                 return format!(
-                    "No loss was seen in this run, but with {example} a failover can lose records."
+                    "No loss was seen in this run, but with acks={acks} a failover can lose records."
                 );
             }
             Problem::RiskyRetries => {
@@ -211,14 +219,18 @@ impl Problem {
         } = settings;
         Some(match self {
             Problem::Lost {
+                acks: 0,
+                durability: Durability::Full,
+            }
+            | Problem::RiskyAcks { .. } => format!("Set {acks_all}."),
+            Problem::Lost {
                 acks: -1,
                 durability,
-            } => durability.explain().1.to_owned(),
-            Problem::Lost {
-                durability: Durability::Full,
-                ..
             }
-            | Problem::RiskyAcks => format!("Set {acks_all}."),
+            | Problem::Lost {
+                durability: durability @ Durability::Full,
+                ..
+            } => durability.explain().1.to_owned(),
             Problem::Lost { durability, .. } => {
                 format!("Set {acks_all}. {}", durability.explain().1)
             }

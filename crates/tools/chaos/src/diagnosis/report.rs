@@ -228,7 +228,7 @@ impl<'a> Report<'a> {
         for (producer, (at_ms, count)) in self.producers.clone() {
             let acks = producer.acks;
             if acks != -1 && !has_lost {
-                self.add(Problem::RiskyAcks, count, at_ms, &|| format!("acks={acks}"));
+                self.add(Problem::RiskyAcks { acks }, count, at_ms, &String::new);
             }
             if acks != 0 && !producer.is_idempotent && !has_retried {
                 self.add(Problem::RiskyRetries, count, at_ms, &String::new);

@@ -188,7 +188,8 @@ fn sequence(sequence: i32) -> BatchId {
 #[test]
 fn the_advice_for_lost_records_spells_settings_as_the_client_library_does() {
     for (acks, durability, fix) in [
-        (1, Durability::Full, "Set acks='all'."),
+        (1, Durability::NoFsync, "Set acks='all'."),
+        (1, Durability::Full, "a bug in Ottla"),
         (-1, Durability::OneReplica, "replication factor 3"),
         (-1, Durability::Full, "a bug in Ottla"),
     ] {

@@ -164,7 +164,12 @@ impl Cluster {
                         .promises
                         .refused(id, value, &mut world.violations);
                 }
-                let (Acks::All, Ok(produced)) = (acks, result) else {
+                let is_promised = match acks {
+                    Acks::None => false,
+                    Acks::Leader => !world.params.page,
+                    Acks::All => true,
+                };
+                let (true, Ok(produced)) = (is_promised, result) else {
                     return;
                 };
                 let offset = produced.base_offset.get();

@@ -20,7 +20,7 @@ fn a_follower_with_a_full_disk_stays_out_of_the_isr_until_it_has_space() {
             cluster.produce(id, "one");
             cluster.fill_disk(3, 0, 0);
             cluster
-                .try_produce(1, batch(id, "two"), Acks::Leader)
+                .try_produce(1, batch(id, "two"), Acks::None)
                 .unwrap();
             cluster.wait_for_isr(id, &[1, 2]);
             let settled = cluster.record(id);
@@ -42,7 +42,7 @@ fn a_broker_that_is_low_on_space_leads_only_as_a_last_resort() {
         cluster.kill(3);
         cluster.wait_for_isr(id, &[1]);
         assert_eq!(
-            cluster.try_produce(1, batch(id, "refused"), Acks::Leader),
+            cluster.try_produce(1, batch(id, "refused"), Acks::None),
             Err(ProduceError::NoSpace)
         );
         cluster.start(2);
@@ -58,7 +58,7 @@ fn a_truncation_that_a_full_copy_on_write_disk_refuses_leaves_no_old_records_beh
         cluster.isolate(1);
         for _ in 0..3 {
             cluster
-                .try_produce(1, batch(id, "old"), Acks::Leader)
+                .try_produce(1, batch(id, "old"), Acks::None)
                 .unwrap();
         }
         cluster.wait_for_isr(id, &[2, 3]);

@@ -261,7 +261,7 @@ fn a_truncation_to_the_log_start_offset_keeps_the_producer_state() {
                 Err(DeleteRecordsError::TimedOut)
             );
             cluster
-                .try_produce(1, batch(id, "diverged"), Acks::Leader)
+                .try_produce(1, batch(id, "diverged"), Acks::None)
                 .unwrap();
             cluster.start_controllers();
             cluster.run_for(100 * MS);

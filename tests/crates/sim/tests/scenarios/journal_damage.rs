@@ -53,7 +53,7 @@ fn restart_all(cluster: &mut Cluster, id: PartitionId) {
     cluster.run_for(SECOND);
     assert!(
         cluster
-            .try_produce(1, batch(id, "overrules"), Acks::Leader)
+            .try_produce(1, batch(id, "overrules"), Acks::None)
             .is_err()
     );
     cluster.start(2);

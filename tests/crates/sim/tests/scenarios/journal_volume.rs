@@ -90,7 +90,7 @@ fn expect_repair_from_others(cluster: &mut Cluster, id: PartitionId) {
     cluster.run_for(3 * SECOND);
     cluster.start(1);
     cluster.run_for(SECOND);
-    let overruling = cluster.try_produce(1, batch(id, "overrules"), Acks::Leader);
+    let overruling = cluster.try_produce(1, batch(id, "overrules"), Acks::None);
     assert!(overruling.is_err());
     cluster.start(2);
     cluster.start(3);

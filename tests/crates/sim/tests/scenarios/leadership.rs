@@ -2,7 +2,7 @@
 
 use ottla_broker::{Acks, FetchError, Isolation, Leadership, NotServed, OffsetQuery, ProduceError};
 use ottla_mutants::Mutant;
-use ottla_sim::{Cluster, MS, SECOND, Scenario, batch, idempotent_batch};
+use ottla_sim::{Cluster, Feature, MS, SECOND, Scenario, batch, idempotent_batch};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionId};
 
 fn confirms(cluster: &mut Cluster, broker: i32, id: PartitionId, epoch: LeaderEpoch) -> bool {
@@ -110,7 +110,7 @@ fn a_deposed_leader_does_not_report_its_stale_log_end() {
 
 #[test]
 fn an_isolated_leader_reports_no_success_for_acks_1_once_it_learns_of_its_successor() {
-    Scenario::default().run(|cluster| {
+    Scenario::default().with(Feature::PageMode).run(|cluster| {
         let id = cluster.partition();
         cluster.produce(id, "first");
         cluster.isolate(1);
@@ -125,7 +125,7 @@ fn an_isolated_leader_reports_no_success_for_acks_1_once_it_learns_of_its_succes
 
 #[test]
 fn a_re_elected_leader_acknowledges_only_the_pending_batches_that_it_still_has() {
-    Scenario::default().run(|cluster| {
+    Scenario::default().with(Feature::PageMode).run(|cluster| {
         let id = cluster.partition();
         let kept = cluster.send(1, batch(id, "kept"), Acks::All);
         let kept = cluster.wait(kept).unwrap();

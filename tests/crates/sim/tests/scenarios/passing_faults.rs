@@ -193,7 +193,7 @@ fn a_log_that_loses_its_permissions_while_in_use_is_elected_after_one_restart() 
             .for_each(|broker| cluster.deny_access(*broker, LOG));
         // The open segment still takes batches, but no broker can create the next.
         while let Some(leader) = cluster.leader(id) {
-            let _ = cluster.try_produce(leader, batch(id, &"x".repeat(500)), Acks::Leader);
+            let _ = cluster.try_produce(leader, batch(id, &"x".repeat(500)), Acks::None);
             cluster.run_for(SECOND);
         }
         for broker in ALL {

@@ -178,7 +178,7 @@ fn without_fsync_a_high_watermark_saved_before_a_power_loss_does_not_commit_newe
             cluster.isolate(leader);
             for _ in 0..3 {
                 cluster
-                    .try_produce(leader, batch(id, "uncommitted"), Acks::Leader)
+                    .try_produce(leader, batch(id, "uncommitted"), Acks::None)
                     .unwrap();
             }
             cluster.kill(leader);

@@ -96,13 +96,14 @@ fn below_min_insync_replicas_from_the_config_file_nothing_is_committed_but_reads
             cluster.kill(2);
             cluster.kill(3);
             cluster.wait_for_isr(id, &[1]);
-            let refused = cluster.try_produce(1, batch(id, "two"), Acks::All);
-            assert!(matches!(
-                refused,
-                Err(ProduceError::NotEnoughReplicas { .. })
-            ));
+            for acks in [Acks::All, Acks::Leader] {
+                assert!(matches!(
+                    cluster.try_produce(1, batch(id, "two"), acks),
+                    Err(ProduceError::NotEnoughReplicas { .. })
+                ));
+            }
             cluster
-                .try_produce(1, batch(id, "three"), Acks::Leader)
+                .try_produce(1, batch(id, "three"), Acks::None)
                 .unwrap();
             assert_eq!(cluster.consume(id), ["one"]);
             cluster.start(2);
@@ -136,7 +137,7 @@ fn a_followers_sync_counts_even_if_the_new_leader_gets_its_metadata_late() {
         cluster.produce(id, "first");
         cluster.delay_syncs(3, 0, HUNG);
         cluster
-            .try_produce(1, batch(id, "second"), Acks::Leader)
+            .try_produce(1, batch(id, "second"), Acks::None)
             .unwrap();
         cluster.run_for(100 * MS);
         cluster.withhold_metadata(2);
@@ -163,4 +164,34 @@ fn follower_acknowledgements_are_processed_without_disk_io_on_a_network_thread()
             cluster.delay_syncs(1, 0, 100 * MS);
             cluster.produce(id, "followers first");
         });
+}
+
+#[test]
+fn with_fsync_acks_1_is_answered_only_once_the_followers_have_the_record() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.partition();
+        cluster.produce(id, "first");
+        cluster.delay_syncs(3, 0, HUNG);
+        let mut second = cluster.send(1, batch(id, "second"), Acks::Leader);
+        assert!(cluster.wait_at_most(100 * MS, &mut second).is_none());
+        cluster.repair_disk(3, 0);
+        cluster.wait(second).unwrap();
+        cluster.kill(1);
+        cluster.produce(id, "third");
+        assert_eq!(cluster.consume(id), ["first", "second", "third"]);
+    });
+}
+
+#[test]
+fn without_fsync_acks_1_is_answered_at_the_append_even_below_min_isr() {
+    Scenario::default().with(Feature::PageMode).run(|cluster| {
+        let id = cluster.partition();
+        cluster.produce(id, "first");
+        cluster.kill(2);
+        cluster.kill(3);
+        cluster.wait_for_isr(id, &[1]);
+        let second = cluster.try_produce(1, batch(id, "second"), Acks::Leader);
+        assert_eq!(second, Ok(1));
+        assert_eq!(cluster.consume(id), ["first"]);
+    });
 }

@@ -121,7 +121,7 @@ fn a_replicated_transaction_marker_wakes_waiting_fetches_on_the_leader_and_a_fol
             [1, 2].map(|broker| cluster.long_poll(broker, read_committed(cluster, broker)));
         cluster.delay_syncs(3, 0, HUNG);
         cluster
-            .try_produce(1, abort(id, 1, 0, 1), Acks::Leader)
+            .try_produce(1, abort(id, 1, 0, 1), Acks::None)
             .unwrap();
         for poll in &mut polls {
             assert!(cluster.wait_at_most(100 * MS, poll).is_none());

@@ -11,7 +11,7 @@ use crate::power_cuts::use_journal;
 pub(crate) fn diverge(cluster: &mut Cluster, id: PartitionId) {
     cluster.isolate(1);
     cluster
-        .try_produce(1, batch(id, "diverged"), Acks::Leader)
+        .try_produce(1, batch(id, "diverged"), Acks::None)
         .unwrap();
     cluster.run_for(100 * MS);
     cluster.elect(id, 2);
@@ -63,7 +63,7 @@ fn a_follower_truncates_a_leader_epoch_that_its_leader_never_saw() {
             cluster.elect(id, 2);
             cluster.wait_for_leader(id);
             cluster
-                .try_produce(2, batch(id, "diverged"), Acks::Leader)
+                .try_produce(2, batch(id, "diverged"), Acks::None)
                 .unwrap();
             cluster.kill(2);
             cluster.produce(id, "committed");
@@ -154,7 +154,7 @@ fn two_restarts_do_not_bring_back_the_high_watermark_from_before_a_truncation() 
             cluster.wait_in_sync(short);
             cluster.delay_syncs(2, 0, HUNG);
             cluster
-                .try_produce(2, batch(regrown, "uncommitted"), Acks::Leader)
+                .try_produce(2, batch(regrown, "uncommitted"), Acks::None)
                 .unwrap();
             cluster.run_for(100 * MS);
             cluster.isolate(1);
@@ -175,7 +175,7 @@ fn the_retry_of_a_truncated_batch_is_not_a_duplicate() {
         let retried = || idempotent_batch(id, "retried", 77, 0);
         cluster.produce(id, "common");
         cluster.isolate(1);
-        cluster.try_produce(1, retried(), Acks::Leader).unwrap();
+        cluster.try_produce(1, retried(), Acks::None).unwrap();
         cluster.wait_for_isr(id, &[2, 3]);
         cluster.produce(id, "committed");
         cluster.repair_network();

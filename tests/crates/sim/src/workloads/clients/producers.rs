@@ -246,7 +246,8 @@ impl World {
             return;
         };
         let id = producer.id;
-        let all = producer.all;
+        // With fsync, acks=1 promises as much as acks=all.
+        let is_promised = producer.all || !self.params.page;
         let sequence = producer.in_flight[at].sequence;
         let value = (producer.producer_id, 0, sequence);
         self.trace.mix(&[
@@ -281,7 +282,7 @@ impl World {
                 self.trace.line(now, || {
                     format!("client {client}: {value:?} acknowledged at {offset}")
                 });
-                if !all {
+                if !is_promised {
                     self.clients.journal.unknown(now, operation);
                 } else {
                     let journal = &mut self.clients.journal;
