@@ -51,7 +51,9 @@ pub use counters::PRODUCER_ID_BLOCK;
 pub use partitions::PARTITIONS_PER_REQUEST_MAX;
 
 use crate::partition::{Context, Electable, Event, ReplicaEvent};
-use crate::{Command, CommandError, Image, Outcome, PartitionRecord, Record, TopicImage};
+use crate::{
+    BalanceCommand, Command, CommandError, Image, Outcome, PartitionRecord, Record, TopicImage,
+};
 
 /// The state that all controllers agree on at one index of the metadata log.
 ///
@@ -94,6 +96,15 @@ impl ClusterState {
             // Internal topics may now be able to get more replicas: a broker may have become
             // available, or an earlier reassignment may have completed.
             delta.grow_internal_topics(live);
+        }
+        if matches!(
+            command,
+            Command::UnfenceBroker { .. }
+                | Command::UndeleteTopic(..)
+                | Command::Balance(BalanceCommand::SetFlag { .. })
+        ) && !matches!(outcome, Outcome::Refused(_))
+        {
+            delta.grow_early_topics();
         }
         let records = delta.records;
         self.image.advance(index, &records);

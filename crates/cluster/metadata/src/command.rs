@@ -280,7 +280,7 @@ pub struct CreateTopic {
     pub topic_id: TopicId,
     /// Number of partitions; `None` with `assignments`. Broker defaults are already filled in.
     pub partitions: Option<i32>,
-    /// The replication factor; `None` means 3, capped by the number of registered brokers.
+    /// The replication factor; `None` means 3, as soon as the cluster has that many brokers.
     pub replication_factor: Option<i16>,
     /// The manual replica assignment by partition; empty for automatic placement.
     pub assignments: BTreeMap<i32, Vec<BrokerId>>,

@@ -154,6 +154,11 @@ impl Record {
     /// Returns the lowest feature level at which every node can decode this record.
     pub fn since(&self) -> Level {
         match self {
+            Record::Partition { state, .. } | Record::SoftDeletedPartition { state, .. }
+                if state.awaits_brokers() =>
+            {
+                Level::V5
+            }
             Record::Mirror(_, Some(mirror))
                 if mirror.options.limits_access || !mirror.found.is_empty() =>
             {

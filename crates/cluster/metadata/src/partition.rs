@@ -35,8 +35,8 @@ use ottla_types::{BrokerId, LeaderEpoch, PartitionEpoch, ProducerId};
 
 pub(crate) use context::{Context, Electable, TopicRules};
 pub(crate) use elect::Election;
-pub(crate) use event::Event;
 pub use event::MISSED_CHANGES_MAX;
+pub(crate) use event::{Event, PlacedBy};
 pub use inherited::Inherited;
 pub(crate) use inherited::{InheritEvent, Undelete};
 use leadership::Leadership;
@@ -80,6 +80,7 @@ struct Placement {
     is_pinned: bool,
     is_managed: bool,
     is_balancing: bool,
+    awaits_brokers: bool,
     wanted_replicas: Option<u16>,
 }
 
@@ -297,6 +298,12 @@ impl PartitionRecord {
     /// already shows the intended factor.
     pub fn wanted_replicas(&self) -> Option<u16> {
         self.placement.wanted_replicas
+    }
+
+    /// Returns whether the partition lacks the default number of replicas only because the cluster
+    /// has had too few brokers so far.
+    pub fn awaits_brokers(&self) -> bool {
+        self.placement.awaits_brokers
     }
 
     pub(crate) fn has_disk_faults(&self) -> bool {

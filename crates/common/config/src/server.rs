@@ -164,7 +164,7 @@ pub struct TopicCreationConfig {
     pub delete_topic_enable: bool,
     /// `num.partitions`.
     pub num_partitions: i32,
-    /// `default.replication.factor`; `None` is min(3, registered brokers), decided at creation.
+    /// `default.replication.factor`; `None` is 3, as soon as there are that many brokers.
     pub default_replication_factor: Option<i16>,
     /// `ottla.create.topics`.
     pub declared: Vec<DeclaredTopic>,

@@ -161,10 +161,10 @@ impl Rig {
 
     pub(super) fn produce(&self, entries: impl IntoIterator<Item = ProduceEntry>) -> Request {
         let deadline = self.clock.instant_at(MonotonicMs(3_600_000));
-        let mut appends =
-            self.parts
-                .handle()
-                .append(Vec::from_iter(entries), Acks::None, deadline);
+        let mut appends = self
+            .parts
+            .handle()
+            .append(Vec::from_iter(entries), Acks::None, deadline);
         Box::pin(async move {
             (&mut appends).await;
             appends.completion.take()

@@ -8,7 +8,7 @@ use ottla_types::{BrokerId, Level, PartitionId, PartitionIndex, TopicId};
 use super::{MetadataDelta, Occurrences};
 use crate::elections::startable;
 use crate::internal::protection_message;
-use crate::partition::Electable;
+use crate::partition::{Electable, PlacedBy};
 use crate::{
     BrokerRecord, CommandError, CreatePartitions, Image, Outcome, PartitionRecord, Record,
 };
@@ -140,11 +140,15 @@ impl MetadataDelta<'_> {
         let topic_id = topic.topic_id;
         let owner = topic.owner.clone();
         let present = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        let replicas = topic
-            .partitions
-            .values()
-            .next()
-            .map_or(1, |first| first.final_replication_factor());
+        let first = topic.partitions.values().next();
+        let replicas = first.map_or(1, |first| first.final_replication_factor());
+        let placed_by = if !request.assignments.is_empty() {
+            PlacedBy::Client
+        } else if first.is_some_and(|first| first.awaits_brokers()) {
+            PlacedBy::ControllerWithTooFewBrokers
+        } else {
+            PlacedBy::Controller
+        };
         if request.count <= present {
             return Err(CommandError::InvalidPartitions(format!(
                 "topic {:?} has {present} partitions; the new count {} must be higher",
@@ -175,8 +179,7 @@ impl MetadataDelta<'_> {
             return Err(CommandError::InvalidReplicaAssignment(reason));
         };
         self.admit_partitions(&owner, added)?;
-        let is_automatic = request.assignments.is_empty();
-        self.emit_new_partitions(topic_id, present, placed, is_automatic, &startable);
+        self.emit_new_partitions(topic_id, present, placed, placed_by, &startable);
         Ok(())
     }
 
@@ -186,18 +189,23 @@ impl MetadataDelta<'_> {
         topic_id: TopicId,
         first: i32,
         placed: Vec<Vec<BrokerId>>,
-        is_automatic: bool,
+        placed_by: PlacedBy,
         startable: &Electable,
     ) {
+        let level = self.image.level();
+        let placed_by = match placed_by {
+            _ if level < Level::V2 => PlacedBy::Client,
+            PlacedBy::ControllerWithTooFewBrokers if level < Level::V5 => PlacedBy::Controller,
+            placed_by => placed_by,
+        };
         for (partition, replicas) in (first..).zip(placed) {
             let id = PartitionId {
                 topic_id,
                 partition: PartitionIndex(partition),
             };
-            let is_managed = is_automatic && self.image.level() >= Level::V2;
             let name = self.image.topic_name(topic_id).unwrap_or_default();
             let is_pinned = self.image.is_below_wanted_replicas(name, replicas.len());
-            let state = PartitionRecord::new(replicas, startable, is_managed, is_pinned);
+            let state = PartitionRecord::new(replicas, startable, placed_by, is_pinned);
             self.emit(Record::Partition { id, state });
         }
     }

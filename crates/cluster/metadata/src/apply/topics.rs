@@ -11,13 +11,14 @@ use super::topic_names::{CLUSTER_METADATA, MetricNames, check_not_of_mirror};
 use super::{MetadataDelta, Occurrences, PARTITIONS_PER_REQUEST_MAX};
 use crate::elections::startable;
 use crate::internal::protection_message;
-use crate::partition::Electable;
+use crate::partition::{Electable, Event, PlacedBy, PlacementEvent};
 use crate::{
     CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Deletion, Outcome,
     Record, TopicRef,
 };
 
-/// The default replication factor, capped by the number of registered brokers.
+/// The default replication factor. A topic of a smaller cluster reaches it once there are that many
+/// brokers.
 const REPLICATION_FACTOR: usize = 3;
 
 impl MetadataDelta<'_> {
@@ -76,8 +77,18 @@ impl MetadataDelta<'_> {
             name: topic.name.clone(),
             owner: topic.owner.clone(),
         });
-        let is_automatic = topic.assignments.is_empty();
-        self.emit_new_partitions(topic.topic_id, 0, placed, is_automatic, &startable);
+        // An internal topic grows by its own rule, to the factor that the brokers configure.
+        let placed_by = if !topic.assignments.is_empty() {
+            PlacedBy::Client
+        } else if topic.replication_factor.is_none()
+            && replication_factor < REPLICATION_FACTOR
+            && !self.image.internal_topics.contains_key(&topic.name)
+        {
+            PlacedBy::ControllerWithTooFewBrokers
+        } else {
+            PlacedBy::Controller
+        };
+        self.emit_new_partitions(topic.topic_id, 0, placed, placed_by, &startable);
         for (key, value) in &configs {
             self.emit(Record::Config {
                 resource: ConfigResource::Topic(topic.name.clone()),
@@ -86,6 +97,23 @@ impl MetadataDelta<'_> {
             });
         }
         Ok(created)
+    }
+
+    /// Once there are enough brokers, asks the balancer to give the default replication factor to the
+    /// partitions that await them.
+    pub(super) fn grow_early_topics(&mut self) {
+        if self.image.staying_brokers() < REPLICATION_FACTOR {
+            return;
+        }
+        let event = PlacementEvent::FactorSet {
+            factor: REPLICATION_FACTOR.try_into().unwrap_or(u16::MAX),
+            is_pinned: false,
+        };
+        let early = self.image.partitions();
+        let early = early.filter(|(_, record)| record.awaits_brokers());
+        let changed =
+            early.filter_map(|(id, record)| Some((id, record.after(Event::Placement(event))?)));
+        self.emit_partitions(changed.collect());
     }
 
     /// Detects a retried creation by its topic id, which is unique to the request (guarantee

@@ -60,20 +60,30 @@ enum Fencing {
     Nothing,
 }
 
+/// Who has chosen the replicas of a new partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PlacedBy {
+    Client,
+    Controller,
+    /// See [`PartitionRecord::awaits_brokers`].
+    ControllerWithTooFewBrokers,
+}
+
 impl PartitionRecord {
     /// Returns a partition's initial state. The ISR has only brokers that can serve now, so that a
     /// fenced or failing broker does not delay the first acknowledgement.
     pub(crate) fn new(
         replicas: Vec<BrokerId>,
         startable: &Electable,
-        is_managed: bool,
+        placed_by: PlacedBy,
         is_pinned: bool,
     ) -> PartitionRecord {
         let mut isr = replicas.clone();
         isr.retain(|id| startable.brokers.contains(id));
         let mut record = PartitionRecord::default();
         record.replicas.assign(replicas);
-        record.placement.is_managed = is_managed;
+        record.placement.is_managed = placed_by != PlacedBy::Client;
+        record.placement.awaits_brokers = placed_by == PlacedBy::ControllerWithTooFewBrokers;
         record.placement.is_pinned = is_pinned;
         elect::start(&mut record, &isr, startable);
         record

@@ -146,6 +146,7 @@ pub(super) fn on_placement(record: &mut PartitionRecord, event: PlacementEvent) 
         PlacementEvent::FactorSet { factor, is_pinned } => {
             record.placement.wanted_replicas = Some(factor);
             record.placement.is_pinned = is_pinned;
+            record.placement.awaits_brokers = false;
             forget_finished_move(record);
         }
         PlacementEvent::Unpinned => record.placement.is_pinned = false,

@@ -55,6 +55,8 @@ pub struct PartitionRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wanted_replicas: Option<u16>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_brokers: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undeleted: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missed_markers: Vec<MissedMarker>,
@@ -110,6 +112,7 @@ impl From<&State> for PartitionRecord {
             managed: state.managed(),
             balancing: state.balancing(),
             wanted_replicas: state.wanted_replicas(),
+            awaits_brokers: state.awaits_brokers(),
             undeleted: inherited.undeleted,
             missed_markers: inherited.missed_markers.clone(),
             restoring: state.restoring().copied().map(Box::new),
@@ -156,6 +159,7 @@ impl TryFrom<PartitionRecord> for State {
                 is_managed: stored.managed,
                 is_balancing: stored.balancing,
                 wanted_replicas: stored.wanted_replicas,
+                awaits_brokers: stored.awaits_brokers,
             },
             inherited: inherited.unless_empty(),
         };

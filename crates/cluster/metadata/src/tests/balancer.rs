@@ -14,6 +14,7 @@ use crate::{
 use BrokerFlag::{Cordoned, Decommissioning, Lost, Maintenance};
 
 mod disk_faults;
+mod early_topics;
 mod mistakes;
 mod paths;
 mod properties;
@@ -43,6 +44,10 @@ impl Site {
             ..new_topic(1)
         };
         assert_eq!(world.create(vec![topic]), [Ok(())]);
+        Site::of(world)
+    }
+
+    fn of(world: World) -> Site {
         let (balancer, now, bytes) = Default::default();
         Site {
             world,
