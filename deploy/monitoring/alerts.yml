@@ -240,7 +240,7 @@ groups:
       # A single tenant is refused at 0.75.
       - alert: OttlaStoredStateFilling
         expr: >-
-          ottla_budget_used{resource=~"group_bytes|group_config_bytes|transactional_id_bytes|partitions|registry_stored_bytes"}
+          ottla_budget_used{resource=~"(acl|group|.*_config|quota|registry_stored|scram_user|transactional_id)_bytes|partitions"}
           / ottla_budget_capacity > 0.6
         for: 15m
         labels: {severity: warning}

@@ -24,6 +24,7 @@ mod election_requests;
 pub(crate) mod group_configs;
 mod imports;
 mod internal_topics;
+pub(crate) mod memory_limits;
 mod mirror;
 mod mirror_settings;
 mod partition_limit;

@@ -12,6 +12,7 @@ mod disks;
 mod histories;
 mod internal;
 mod levels;
+mod memory_limits;
 mod mirrors;
 mod missing_logs;
 mod quorum;

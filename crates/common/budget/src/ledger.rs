@@ -149,11 +149,15 @@ impl Ledger {
         self.held.get(tenant).copied().unwrap_or(0)
     }
 
+    /// Returns each tenant that holds anything, with its amount.
+    pub fn holders(&self) -> impl Iterator<Item = (&Tenant, usize)> {
+        self.held.iter().map(|(tenant, held)| (tenant, *held))
+    }
+
     /// Returns the tenant that holds the most, and its amount. A full cache evicts this tenant's
     /// entries. Takes time linear in the number of tenants.
     pub fn largest(&self) -> Option<(&Tenant, usize)> {
-        let all = self.held.iter().map(|(tenant, held)| (tenant, *held));
-        all.max_by_key(|(_, held)| *held)
+        self.holders().max_by_key(|(_, held)| *held)
     }
 
     /// Returns the current usage, for metrics. Takes time linear in the number of tenants.

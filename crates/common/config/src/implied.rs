@@ -139,12 +139,17 @@ const MEMORY_KEYS: [(&str, u64); 3] = [
 /// A smaller container is treated as one of this size, below which the limits would refuse ordinary work.
 const MEMORY_BYTES_MIN: u64 = 256 << 20;
 
+/// Returns the memory by which a node that has `memory_bytes` sizes its limits.
+pub(crate) fn sizing_memory(memory_bytes: u64) -> u64 {
+    memory_bytes.max(MEMORY_BYTES_MIN)
+}
+
 /// Lowers the defaults that would let clients take more memory than the node has (guarantee
 /// `bounded-resources`). Returns a note of them.
 pub(crate) fn memory_limits(statics: &mut StaticConfig, memory_bytes: u64) -> Option<String> {
     let mut lowered = Vec::new();
     for (key, divisor) in MEMORY_KEYS {
-        let bytes = memory_bytes.max(MEMORY_BYTES_MIN) / divisor;
+        let bytes = sizing_memory(memory_bytes) / divisor;
         if statics.explicit(key).is_none() && bytes < Values(statics).number(key) {
             statics.imply(key, bytes.to_string());
             lowered.push(format!("{key}={bytes}"));

@@ -81,6 +81,7 @@ impl ServerConfig {
         warnings.extend(implied::heartbeat_interval(&mut statics));
         let mut config = ServerConfig::build(statics, &sources.hostname, single_node)?;
         config.zookeeper = zookeeper;
+        config.memory_bytes = sources.memory_bytes.map(implied::sizing_memory);
         if config.cluster.supported_levels != ottla_types::Levels::STABLE {
             warnings.push(
                 "ottla.unstable.levels.enable is for tests only: this node claims a level of \

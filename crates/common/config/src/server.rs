@@ -57,6 +57,8 @@ pub struct ServerConfig {
     pub storage: StorageConfig,
     pub replication: ReplicationConfig,
     pub threads: ThreadConfig,
+    /// The memory by which the node sizes its limits, if it is known.
+    pub memory_bytes: Option<u64>,
     /// The settings for tiered storage, backups and restores; `None` if no bucket is configured.
     pub remote: Option<crate::remote::RemoteConfig>,
     pub(crate) statics: StaticConfig,

@@ -450,6 +450,7 @@ fn wire(
         formation,
         voter_request: Arc::new(tokio::sync::Semaphore::new(1)),
         permits: proposal_permits(),
+        pending_growth: Arc::default(),
         tasks: tasks.tracker().clone(),
         shutdown: shutdown.clone(),
         rejections: rejections.clone(),

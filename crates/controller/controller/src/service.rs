@@ -4,6 +4,7 @@
 //! id is rejected first (guarantee `unique-node-identity`).
 
 mod execute;
+mod growth;
 mod session;
 mod subscribe;
 
@@ -58,6 +59,7 @@ pub(crate) struct ControllerService {
     /// One permit, held from the validation of a voter or level change until it is committed.
     pub(crate) voter_request: Arc<Semaphore>,
     pub(crate) permits: Arc<Semaphore>,
+    pub(crate) pending_growth: Arc<growth::PendingGrowth>,
     pub(crate) tasks: TaskTracker,
     pub(crate) shutdown: CancellationToken,
     pub(crate) rejections: Arc<AtomicU64>,

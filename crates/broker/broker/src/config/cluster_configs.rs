@@ -12,7 +12,7 @@ use ottla_config::{
     BACKUP_RETENTION_MS, ClusterFacts, ConfigEntry, ConfigSource, ConfigSynonym, SafetyKey,
     ServerConfig, TopicConfig,
 };
-use ottla_metadata::{ConfigResource, Image};
+use ottla_metadata::{ConfigResource, Image, NODE_MEMORY};
 use ottla_types::BrokerId;
 
 type Configs = BTreeMap<String, String>;
@@ -295,6 +295,8 @@ pub(crate) fn declared_configs(server: &ServerConfig) -> Configs {
             .filter(|setting| !setting.value.is_empty());
         configs.extend(setting.map(|setting| (key.to_owned(), setting.value.clone())));
     }
+    let memory = server.memory_bytes;
+    configs.extend(memory.map(|bytes| (NODE_MEMORY.to_owned(), bytes.to_string())));
     if let Some(remote) = &server.remote
         && remote.backup_interval_ms.is_some()
     {

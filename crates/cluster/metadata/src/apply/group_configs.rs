@@ -34,7 +34,7 @@ fn bytes(group_id: &str, configs: &Configs) -> usize {
 
 impl Image {
     /// Returns the bytes of group configs that each tenant is charged for. Reads all configs.
-    pub fn group_config_ledger(&self) -> Ledger {
+    pub(super) fn group_config_ledger(&self) -> Ledger {
         let mut ledger = Ledger::new("group_config_bytes", BYTES_MAX);
         for (resource, configs) in self.all_configs() {
             if let ConfigResource::Group(group_id) = resource {

@@ -10,11 +10,11 @@ use ottla_budget::{Ledger, Tenant};
 use super::MetadataDelta;
 use crate::{CommandError, ConfigResource, Image};
 
-const PARTITIONS_MAX: &str = "ottla.partitions.max";
+pub(super) const PARTITIONS_MAX: &str = "ottla.partitions.max";
 const PARTITIONS_MAX_DEFAULT: usize = 200_000;
 /// The memory of an idle replica. A topic is charged one extra partition for each this many bytes
 /// of its configs.
-const PARTITION_BYTES: usize = 8 << 10;
+pub(super) const PARTITION_BYTES: usize = 8 << 10;
 
 pub(super) fn cost_of_configs(configs: &BTreeMap<String, String>) -> usize {
     let sizes = configs.iter().map(|(key, value)| key.len() + value.len());
@@ -23,7 +23,7 @@ pub(super) fn cost_of_configs(configs: &BTreeMap<String, String>) -> usize {
 
 impl Image {
     /// Returns the number of partitions that each tenant is charged for. Reads all topics.
-    pub fn partition_ledger(&self) -> Ledger {
+    pub(super) fn partition_ledger(&self) -> Ledger {
         let mut held = BTreeMap::<&str, usize>::new();
         for topic in self.topics.values() {
             *held.entry(&topic.owner).or_default() += topic.partitions.len();

@@ -54,10 +54,7 @@ impl ControllerService {
             voter_request = self.voter_request.clone().acquire_owned().await.ok();
         }
         if let Err(error) = self.check_controllers(&command).await {
-            return Ok(execute_reply::Result::Applied(Applied {
-                index: self.cluster.index(),
-                outcome: Outcome::Refused(error).encode().into(),
-            }));
+            return Ok(self.refusal(error));
         }
         let may_elect = command.needs_live_brokers();
         if may_elect {
@@ -67,13 +64,18 @@ impl ControllerService {
             self.sessions.confirm_liveness(registration.broker_id).await;
         }
         let live = self.sessions.live();
+        let growth = self.pending_growth.reserve(&self.cluster, &command, &live);
+        let growth = match growth.await {
+            Ok(growth) => growth,
+            Err(error) => return Ok(self.refusal(error)),
+        };
         let by_client = is_admin_change(&command);
         let quorum = self.quorum.clone();
         let ended = active.ended.clone();
         let sessions = self.sessions.clone();
         let balancer = self.balancer.clone();
         let proposal = self.tasks.spawn(async move {
-            let _permits = (permit, voter_request);
+            let _permits = (permit, voter_request, growth);
             let proposing = async {
                 let _no_round = match command {
                     Command::Balance(_) => Some(balancer.exclude_rounds().await),
@@ -107,6 +109,14 @@ impl ControllerService {
             Ok(Some(Ok((_, None))) | None) | Err(_) => {
                 unavailable("the leadership ended or the quorum is slow; the outcome is not known")
             }
+        })
+    }
+
+    /// Returns the response to a command that is refused without being proposed.
+    fn refusal(&self, error: CommandError) -> execute_reply::Result {
+        execute_reply::Result::Applied(Applied {
+            index: self.cluster.index(),
+            outcome: Outcome::Refused(error).encode().into(),
         })
     }
 

@@ -7,9 +7,16 @@ use prometheus_client::encoding::DescriptorEncoder;
 
 use super::encode::{counter_family, gauge_family};
 
-/// The resources without a count of refusals. The controller refuses these requests while it
-/// applies a command, and the metadata keeps no counter.
-const UNCOUNTED: [&str; 2] = ["partitions", "group_config_bytes"];
+/// The resources without a count of refusals. The controller refuses these requests, and the
+/// metadata keeps no counter.
+const UNCOUNTED: [&str; 6] = [
+    "acl_bytes",
+    "broker_config_bytes",
+    "group_config_bytes",
+    "partitions",
+    "quota_bytes",
+    "scram_user_bytes",
+];
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder, budgets: &[Usage]) -> fmt::Result {
     let labelled = || {

@@ -59,15 +59,13 @@ pub(super) struct BrokerRole {
 }
 
 impl BrokerRole {
-    /// Returns the usage of the limits on groups, transactions and producers.
+    /// Returns the usage of the limits on groups, transactions, the metadata and producers.
     fn state_usage(&self) -> impl Iterator<Item = Usage> {
-        let image = self.broker.image();
-        let pairs = [
-            self.groups.usage(),
-            self.transactions.coordinator().usage(),
-            [image.group_config_ledger(), image.partition_ledger()].map(|ledger| ledger.usage()),
-        ];
-        pairs.into_iter().flatten().chain(self.broker.log_usage())
+        let pairs = [self.groups.usage(), self.transactions.coordinator().usage()];
+        let coordinators = pairs.into_iter().flatten();
+        coordinators
+            .chain(self.broker.image().limit_usage())
+            .chain(self.broker.log_usage())
     }
 }
 

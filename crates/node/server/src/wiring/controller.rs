@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ottla_config::{INHERITED_KEYS, ServerConfig};
 use ottla_controller::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
+use ottla_metadata::NODE_MEMORY;
 
 /// Static configs that become cluster-wide defaults when the quorum first forms. Eligible leader
 /// replicas (KIP-966) require all controllers to use the same `min.insync.replicas`.
@@ -54,6 +55,9 @@ pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
             .file_configs
             .extend(explicit(server, &INHERITED_KEYS));
         config.file_configs.extend(explicit(server, &SAFETY_KEYS));
+        let memory = server.memory_bytes;
+        let memory = memory.map(|bytes| (NODE_MEMORY.to_owned(), bytes.to_string()));
+        config.file_configs.extend(memory);
     }
     config.quorum = quorum_timing(
         cluster.controller_heartbeat_interval_ms,
