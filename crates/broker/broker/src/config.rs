@@ -1,5 +1,6 @@
 //! The configuration of a broker: the node's config, plus values that are known only at startup.
 
+pub(crate) mod authorizers;
 pub(crate) mod cluster_configs;
 pub(crate) mod settings;
 

@@ -64,6 +64,8 @@ pub struct Health {
     pub bucket_problems: BTreeMap<BrokerId, Vec<String>>,
     /// The first problem of each mirror that has one. The text may quote the source cluster.
     pub mirror_problems: Vec<String>,
+    /// The brokers that enforce no ACLs, although another broker does.
+    pub open_brokers: BTreeSet<BrokerId>,
     /// The test logins between nodes that fail now or would fail after a restart, as lowercase
     /// clauses. Existing connections may still work.
     pub login_problems: BTreeSet<String>,
@@ -235,6 +237,8 @@ pub enum Problem {
     Silent(Vec<Link>),
     /// An entry of [`Health::login_problems`].
     Login(String),
+    /// These brokers are in [`Health::open_brokers`].
+    NoAuthorizer(Vec<BrokerId>),
     /// The entries of [`Health::obstacles`] with this reason.
     Obstacle(String, Vec<TopicPartition>),
     /// The reassignments of these partitions make no progress, for this reason.
@@ -293,6 +297,10 @@ impl Health {
         problems.extend(volumes.map(|(broker, clause)| Problem::JournalVolume(broker, clause)));
         problems.extend(self.link_problems(|id| !self.is_absent(id)));
         problems.extend(self.problems_with_logins(|_| true));
+        if !self.open_brokers.is_empty() {
+            let ids = self.open_brokers.iter().copied().collect();
+            problems.push(Problem::NoAuthorizer(ids));
+        }
         let partitions = self
             .partitions
             .iter()
@@ -540,6 +548,7 @@ impl Problem {
             | Problem::Controllers(..)
             | Problem::Bucket(_)
             | Problem::Login(_)
+            | Problem::NoAuthorizer(_)
             | Problem::Mirror
             | Problem::PossibleLoss(_)
             | Problem::Unchecked(_)
@@ -611,6 +620,11 @@ impl fmt::Display for Problem {
                 nodes("broker", ids)
             ),
             Problem::Login(clause) => f.write_str(clause),
+            Problem::NoAuthorizer(ids) => write!(
+                f,
+                "no ACL is enforced on {}: set authorizer.class.name as on the other brokers",
+                nodes("broker", ids)
+            ),
             Problem::Mirror => f.write_str("a mirror has a problem"),
             Problem::Unchecked(what) => write!(f, "could not check {what}"),
             Problem::WouldLoseQuorum { remaining, voters } => write!(

@@ -50,6 +50,8 @@ pub struct ServerConfig {
     pub topics: TopicCreationConfig,
     /// The authorizer, or `None` if `authorizer.class.name` is unset and everything is allowed.
     pub authorizer: Option<Authorizer>,
+    /// `ottla.authorizer.optional`.
+    pub is_authorizer_optional: bool,
     pub quotas: QuotaConfig,
     pub metrics: MetricsConfig,
     pub groups: GroupConfig,

@@ -106,6 +106,7 @@ impl ServerConfig {
                 flush_threads: values.number("ottla.flush.threads"),
                 io_threads: values.number("ottla.io.threads"),
             },
+            is_authorizer_optional: values.flag("ottla.authorizer.optional"),
             memory_bytes: None,
             statics,
         })

@@ -22,6 +22,7 @@ use crate::{
         log_dirs::hand_over_journals,
         recovery::{self, Recovered},
     },
+    config::authorizers::{self, MissingAuthorizer},
     handle::Shared,
     mailbox::Input,
 };
@@ -134,6 +135,10 @@ impl Parts {
         self.report_missing_logs(&image, &recovered.found);
         controller_client.open_feed();
         controller_client.fed().await;
+        if let Err(refusal) = self.check_authorizer() {
+            let _ = self.shared.start_error.set(refusal.to_string());
+            return;
+        }
         self.report_stale_directory();
         self.persist_cluster_id().await;
         recovered.counters.report(&self.shared).await;
@@ -147,6 +152,15 @@ impl Parts {
         if unfenced && self.advance_state(BrokerState::Running) {
             info!("running");
         }
+    }
+
+    /// Call this before the cluster id is persisted, so that a refused broker still counts as new at
+    /// its next start.
+    fn check_authorizer(&self) -> Result<(), MissingAuthorizer> {
+        let mut opened = self.disks.iter().map(|disk| &disk.opened);
+        let is_new = opened.all(|opened| opened.formation_id.is_none());
+        let image = self.shared.controller_client.metadata().load();
+        authorizers::check_start(&image, &self.shared.config.server, is_new)
     }
 
     /// Publishes in the metadata this broker's internal topics and the static configs that other

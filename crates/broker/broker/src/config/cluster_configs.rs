@@ -15,6 +15,8 @@ use ottla_config::{
 use ottla_metadata::{ConfigResource, Image, NODE_MEMORY};
 use ottla_types::BrokerId;
 
+use super::authorizers::HAS_AUTHORIZER;
+
 type Configs = BTreeMap<String, String>;
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -295,6 +297,8 @@ pub(crate) fn declared_configs(server: &ServerConfig) -> Configs {
             .filter(|setting| !setting.value.is_empty());
         configs.extend(setting.map(|setting| (key.to_owned(), setting.value.clone())));
     }
+    let has_authorizer = server.authorizer.is_some();
+    configs.insert(HAS_AUTHORIZER.to_owned(), has_authorizer.to_string());
     let memory = server.memory_bytes;
     configs.extend(memory.map(|bytes| (NODE_MEMORY.to_owned(), bytes.to_string())));
     if let Some(remote) = &server.remote

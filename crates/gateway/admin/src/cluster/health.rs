@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use ottla_access::{Operation, Resource};
-use ottla_broker::{BrokerState, JournalVolumeProblem, LogDirInfo};
+use ottla_broker::{BrokerState, JournalVolumeProblem, LogDirInfo, brokers_without_authorizer};
 use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_metadata::{Degradation, detector::Reading};
 use ottla_types::BrokerId;
@@ -123,6 +123,8 @@ async fn describe_state(
     };
     if response.stale.is_none() {
         response.obstacles = super::obstacles::list(cx, &image);
+        let open = brokers_without_authorizer(&image).into_iter();
+        response.open_brokers = open.map(BrokerId::get).collect();
     }
     response
         .with_strays(strays(|dir| dir.strays))

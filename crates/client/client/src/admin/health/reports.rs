@@ -42,6 +42,8 @@ pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealt
     health
         .login_problems
         .extend(own.login_problems.iter().map(ToString::to_string));
+    let open = own.open_brokers.iter().copied().map(BrokerId);
+    health.open_brokers.extend(open);
     for row in &own.unchecked_logins {
         health.unchecked_logins.insert(UncheckedLogin {
             kind: link_kind(row.is_to_controller),

@@ -1,0 +1,37 @@
+"""A broker does not stop enforcing ACLs because a line of its configuration is gone (guarantee `access-control`)."""
+
+from harness import http
+from harness.ottla import OttlaProcesses, Start
+
+_CLASS = "authorizer.class.name"
+_SECURED = {_CLASS: "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
+_OPEN = {_CLASS: "", "super.users": ""}
+_MIXED = "no ACL is enforced on broker 3"
+
+
+def _assert_refused(cluster: OttlaProcesses, node: int, reason: str) -> None:
+    process, log = cluster.start_with_changes(node, _OPEN)
+    try:
+        assert process.wait(30) == 3
+    finally:
+        process.signal(9)
+    assert reason in log.read_text() and "ottla.authorizer.optional" in log.read_text()
+
+
+def test_a_broker_gives_up_its_authorizer_only_if_it_is_told_to(start_cluster: Start) -> None:
+    cluster = start_cluster(_SECURED)
+    cluster.stop(3)
+    _assert_refused(cluster, 3, "it has run with an authorizer")
+
+    cluster.reconfigure(3, _OPEN | {"ottla.authorizer.optional": "true"})
+    cluster.restart(3)
+    assert _MIXED in cluster.cli.run("cluster health", code=1).all
+    assert http.metric(cluster.nodes[1].http, "ottla_cluster_brokers_without_authorizer") == 1
+    # The cluster is now like one that is being secured, whose last open broker may restart.
+    cluster.restart_with(3, {"ottla.authorizer.optional": "false"})
+    cluster.restart_with(3, _SECURED)
+    cluster.cli.run("cluster health --wait 1m")
+
+    cluster.define_broker(4, {})
+    for _ in range(2):
+        _assert_refused(cluster, 4, "the other brokers have an authorizer")
