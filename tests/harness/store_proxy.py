@@ -33,6 +33,8 @@ class Fault(Enum):
     LOST_REPLY = auto()
     #: The server gets it without If-None-Match.
     UNCONDITIONAL = auto()
+    #: The answer has a version id, as from a bucket with versioning.
+    VERSIONED = auto()
 
 
 class StoreProxy(ThreadingHTTPServer):
@@ -117,7 +119,9 @@ class _Handler(BaseHTTPRequestHandler):
         if fault is Fault.LOST_REPLY:
             self.close_connection = True
         else:
-            self._answer(response.status, {name.lower(): value for name, value in response.getheaders()}, content)
+            version = {"x-amz-version-id": "3HL4kqtJ"} if fault is Fault.VERSIONED else {}
+            received = {name.lower(): value for name, value in response.getheaders()}
+            self._answer(response.status, received | version, content)
 
     def _answer(self, status: int, headers: dict[str, str], content: bytes) -> None:
         self.send_response_only(status)

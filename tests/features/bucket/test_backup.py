@@ -13,7 +13,7 @@ from harness.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic
 from harness.protocol.partition import EARLIEST, GroupOffset
 from harness.protocol.producer import Producer
 from harness.protocol.versions import V2
-from harness.store_proxy import StoreProxy
+from harness.store_proxy import Fault, StoreProxy
 from harness.stores import DIRECTORY, MINIO
 
 pytestmark = pytest.mark.full
@@ -37,6 +37,25 @@ def test_the_bucket_requests_of_a_backup_do_not_grow_with_the_partition_count(ri
     few, many = requests_per_round(3), requests_per_round(300)
     print(f"requests per round: {few:.1f} with 3 partitions, {many:.1f} with 303")
     assert many <= 2 * few + 3
+
+
+def test_no_erasure_is_promised_in_a_versioned_bucket_until_its_lifecycle_is_stated(
+    rig: Rig, proxy: StoreProxy
+) -> None:
+    proxy.inject(Fault.VERSIONED, "^PUT")
+    site, key, day_ms = rig.start(BACKUP, brokers=1), "ottla.remote.storage.versions.retention.ms", 86_400_000
+    for name, days in (("short", 5), ("long", 30)):
+        topics.create(site.bootstrap, name, 1, {"retention.ms": str(days * day_ms)}, replicas=1)
+
+    def conflicts() -> list[str]:
+        rig.next_point()
+        return rig.backup("list -o json").json["erasure_conflicts"]
+
+    assert conflicts() == ["long", "short"]
+    assert key in site.cli.run("cluster health", code=1).all
+    site.cluster.restart_with(1, {key: str(7 * day_ms)})
+    assert conflicts() == ["short"]
+    site.cli.run("cluster health --wait 1m")
 
 
 @on(DIRECTORY, MINIO)

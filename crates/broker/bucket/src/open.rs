@@ -6,7 +6,10 @@ use std::{
     net::Ipv6Addr,
     ops::Range,
     os::unix::fs::PermissionsExt as _,
-    sync::{Arc, LazyLock, Once},
+    sync::{
+        Arc, LazyLock, Once,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -60,6 +63,9 @@ struct Objects {
     secrets: Vec<String>,
     /// The directory of a `file:` bucket.
     directory: Option<String>,
+    /// See [`Store::may_keep_versions`]. S3 shows its versioning in each put. No put shows the soft
+    /// delete of Google's and Azure's stores, which new buckets can have by default.
+    may_keep_versions: AtomicBool,
 }
 
 /// Why the client of a bucket cannot be created. The error never contains a credential.
@@ -119,6 +125,7 @@ pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, OpenError> {
             store,
             secrets,
             directory: url.strip_prefix("file://").map(str::to_owned),
+            may_keep_versions: (url.starts_with("gs:") || url.starts_with("az:")).into(),
         })),
         Err(error) => Err(OpenError::Client {
             reason: describe(&*error, &secrets),
@@ -339,11 +346,16 @@ impl Store for Objects {
                     source: error.into(),
                 })?;
             }
-            self.store.put_opts(&path, payload, mode.into()).await
+            let stored = self.store.put_opts(&path, payload, mode.into()).await?;
+            // The version "null" is that of an object without versions.
+            if stored.version.is_some_and(|version| version != "null") {
+                self.may_keep_versions.store(true, Relaxed);
+            }
+            Ok(())
         };
         match self.run(name, limit, put).await {
             Err(BucketError::Missing(_)) => Err(BucketError::unavailable(name, "no such bucket")),
-            result => result.map(drop),
+            result => result,
         }
     }
 
@@ -402,6 +414,10 @@ impl Store for Objects {
         };
         self.run(names.first().map_or("", String::as_str), BULK_TIMEOUT, all)
             .await
+    }
+
+    fn may_keep_versions(&self) -> bool {
+        self.may_keep_versions.load(Relaxed)
     }
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {

@@ -101,6 +101,12 @@ impl Bucket {
         self.delete(&Vec::from_iter(old.iter().map(name))).await
     }
 
+    /// Returns whether a deleted object may stay in the store. That is known after the first write,
+    /// such as the one of [`Bucket::honors_conditions`].
+    pub fn may_keep_versions(&self) -> bool {
+        self.store.may_keep_versions()
+    }
+
     /// Tests whether the store supports conditional writes, which ownership records depend on:
     /// creating an object that exists must fail.
     pub async fn honors_conditions(&self) -> Result<bool, BucketError> {

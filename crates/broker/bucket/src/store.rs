@@ -62,6 +62,11 @@ pub trait Store: Debug + Send + Sync + 'static {
     /// Deletes the objects, ignoring those that do not exist.
     async fn delete(&self, names: &[String]) -> Result<(), BucketError>;
 
+    /// Returns whether a deleted object may stay in the store, as far as its responses have shown.
+    fn may_keep_versions(&self) -> bool {
+        false
+    }
+
     /// Runs a download in the background, so that it completes even if the request that started it
     /// is dropped.
     fn spawn(&self, task: BoxFuture<'static, ()>);

@@ -398,13 +398,14 @@ fn reaches_mirror_cut(image: &Image, partition: &PartitionPoint) -> bool {
 }
 
 /// Returns the topics whose retention or compaction lag requires records to be erased sooner than
-/// restore points expire.
+/// restore points, and then the bucket's old versions of them, expire.
 fn erasure_conflicts(cx: &Context, image: &Image) -> Vec<String> {
     let current = cx.broker.image();
     let interval_ms = cx.config.backup_interval_ms.unwrap_or(0);
     let kept_ms = cx
         .backup_retention_ms()
-        .saturating_add(interval_ms.saturating_mul(tails::CHAIN_ROUNDS_MAX));
+        .saturating_add(interval_ms.saturating_mul(tails::CHAIN_ROUNDS_MAX))
+        .saturating_add(cx.versions_retention_ms().unwrap_or(u64::MAX));
     let has_conflict = |name: &&String| {
         let log = &cx.broker.topic_settings(&current, name).log;
         let retention_ms = log.retention_ms.filter(|_| log.cleanup_delete);

@@ -20,6 +20,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a lasting problem is logged.
 const LOG_INTERVAL_MS: u64 = 30_000;
 const INTERRUPTIONS_MAX: u32 = 5;
+const UNKNOWN_LIFECYCLE: &str = "with versioning or soft delete, deleted records may stay in the bucket for ever. \
+    Give it a lifecycle rule that removes noncurrent versions and their delete markers, and set \
+    ottla.remote.storage.versions.retention.ms to the time that it keeps them, or to 0 if it keeps none";
 
 /// Why a step of tiering, backup or restore failed.
 #[derive(Debug, thiserror::Error)]
@@ -161,6 +164,20 @@ impl Context {
         let files = image.broker_files();
         let theirs = files.filter_map(|(_, file)| file.get(BACKUP_RETENTION_MS)?.parse().ok());
         theirs.fold(self.config.backup_retention_ms, u64::max)
+    }
+
+    /// Returns how long the bucket keeps a deleted object.
+    ///
+    /// # Errors
+    /// It may keep them, and the operator has not said for how long.
+    pub(crate) fn versions_retention_ms(&self) -> Result<u64, RemoteError> {
+        match self.config.versions_retention_ms {
+            Some(ms) => Ok(ms),
+            None if self.bucket.may_keep_versions() => {
+                Err(RemoteError::Refused(UNKNOWN_LIFECYCLE.to_owned()))
+            }
+            None => Ok(0),
+        }
     }
 
     pub(crate) fn after(&self, duration: Duration) -> Instant {

@@ -62,6 +62,7 @@ pub(crate) async fn run(cx: &Context) {
                 "the store does not respond".to_owned(),
             ))
         });
+        cx.record_result("versions", cx.versions_retention_ms().map(drop));
         is_starting &= result.is_err();
         if result.is_ok() {
             backoff.reset();

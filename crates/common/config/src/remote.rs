@@ -13,6 +13,7 @@ use crate::{
 pub const BACKUP_RETENTION_MS: &str = "ottla.backup.retention.ms";
 /// The key that stops retention in a restored cluster.
 pub const RETENTION_HOLD: &str = "ottla.restore.retention.hold";
+const VERSIONS_RETENTION_MS: &str = "ottla.remote.storage.versions.retention.ms";
 const URL: &str = "ottla.remote.storage.url";
 const RESTORE_URL: &str = "ottla.restore.url";
 const INTERVAL: &str = "ottla.backup.interval.ms";
@@ -29,6 +30,8 @@ pub struct RemoteConfig {
     pub is_writable: bool,
     /// `ottla.remote.storage.cache.bytes`.
     pub cache_bytes: usize,
+    /// `ottla.remote.storage.versions.retention.ms`; `None` if the operator has not stated it.
+    pub versions_retention_ms: Option<u64>,
     /// `remote.log.manager.task.interval.ms`.
     pub task_interval_ms: u64,
     /// `ottla.backup.interval.ms`; `None` if backups are off.
@@ -144,6 +147,9 @@ impl RemoteConfig {
             cache_bytes: number("ottla.remote.storage.cache.bytes")
                 .try_into()
                 .unwrap_or(usize::MAX),
+            versions_retention_ms: statics
+                .non_empty(VERSIONS_RETENTION_MS)
+                .map(|_| number(VERSIONS_RETENTION_MS)),
             task_interval_ms: number("remote.log.manager.task.interval.ms"),
             backup_interval_ms: Some(number(INTERVAL)).filter(|ms| *ms > 0 && own.is_some()),
             backup_retention_ms: number(BACKUP_RETENTION_MS),
