@@ -65,6 +65,8 @@ pub(crate) struct NodeMetrics {
     pub(crate) recent: recent::Window,
     pub(crate) named: Option<NamedMetrics>,
     pub(crate) health: Option<(BrokerState, Vec<LogDirInfo>)>,
+    /// See [`ottla_broker::brokers_without_authorizer`]; `None` without a broker.
+    pub(crate) open_brokers: Option<usize>,
     pub(crate) probes: ProbeMetrics,
     pub(crate) broker: Option<MetricsSnapshot>,
     pub(crate) groups: Option<GroupMetrics>,
@@ -126,6 +128,12 @@ impl Collector for NodeMetrics {
         }
         if let Some((state, log_dirs)) = &self.health {
             broker::health(encoder, *state, log_dirs)?;
+        }
+        if let Some(count) = self.open_brokers {
+            encode::metrics! { encoder;
+                gauge "ottla_cluster_brokers_without_authorizer" = count,
+                    "Brokers that enforce no ACLs, although another broker does.";
+            }?;
         }
         self.probes.encode(encoder)?;
         if let Some(named) = &self.named {

@@ -45,6 +45,7 @@ fn page(api: &'static str) -> String {
     let metrics = NodeMetrics {
         stale_for: None,
         finalized_level: 1,
+        open_brokers: Some(0),
         supported_level_max: 1,
         budgets: vec![Default::default()],
         tasks: [("scrubber", Default::default())].into(),

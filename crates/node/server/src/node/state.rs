@@ -307,6 +307,8 @@ impl NodeStatus for NodeState {
             }),
             finalized_level: on_controller.max(on_broker).unwrap_or(0),
             supported_level_max: self.supported_level_max.0,
+            open_brokers: role
+                .map(|role| ottla_broker::brokers_without_authorizer(&role.broker.image()).len()),
             budgets,
             tasks: self.supervisor.statuses(),
             events: self.has_broker.then(|| self.events.counts()),
