@@ -114,11 +114,12 @@ pub fn configuration_markdown() -> String {
         .iter()
         .chain(group_keys())
         .filter(|key| key.effect == Effect::None);
-    section(
-        &mut page,
-        "Keys without effect",
-        note,
-        broker(Effect::None).chain(ignored),
+    let names = broker(Effect::None).chain(ignored);
+    let names = Vec::from_iter(names.map(|key| format!("`{}`", key.name)));
+    let _ = writeln!(
+        page,
+        "\n## Keys without effect\n\n{note}\n\n{}.",
+        names.join(",\n")
     );
     page
 }
@@ -180,10 +181,15 @@ mod tests {
     fn every_key_is_documented_once() {
         let page = configuration_markdown();
         for key in broker_keys().iter().chain(topic_keys()).chain(group_keys()) {
-            let row = format!("\n| `{}` | {} |", key.name, key.kind.name());
+            let row = match key.effect {
+                Effect::None => format!("\n`{}`", key.name),
+                _ => format!("\n| `{}` | {} |", key.name, key.kind.name()),
+            };
             assert!(page.contains(&row), "{}", key.name);
         }
-        let rows = page.lines().filter(|line| line.starts_with("| `")).count();
+        let (_, tables) = page.split_once("## Broker keys").unwrap();
+        let is_key = |line: &&str| line.starts_with("| `") || line.starts_with('`');
+        let rows = tables.lines().filter(is_key).count();
         let tables = [
             broker_keys(),
             &THROTTLE,
