@@ -1,6 +1,6 @@
 //! Generates `docs/reference/cli.md` from the `--help` output.
 
-use clap::{Args as _, CommandFactory as _, Parser};
+use clap::{Args as _, CommandFactory as _, Parser, builder::StyledStr};
 
 use crate::{
     arguments::{Common, EXIT_CODES},
@@ -54,7 +54,7 @@ fn manual() -> String {
     let mut root = Page::command().term_width(96);
     root.build();
     for command in root.get_subcommands_mut() {
-        describe(&mut page, command, 2);
+        describe(&mut page, command, 2, None);
     }
     page
 }
@@ -66,8 +66,14 @@ fn connection_options() -> clap::Command {
         .help_template("Connection:\n{options}")
 }
 
-/// Appends a section for `command`, and one for each of its subcommands.
-fn describe(page: &mut String, command: &mut clap::Command, depth: usize) {
+/// Appends a section for `command`, and one for each of its subcommands. `above` is the parent's
+/// examples, which are not repeated.
+fn describe(
+    page: &mut String,
+    command: &mut clap::Command,
+    depth: usize,
+    above: Option<&StyledStr>,
+) {
     let name = command.get_bin_name().unwrap_or_default();
     page.push_str(&format!("\n{} {name}\n\n", "#".repeat(depth)));
 
@@ -82,15 +88,19 @@ fn describe(page: &mut String, command: &mut clap::Command, depth: usize) {
         .get_arguments()
         .any(|option| option.get_id() == "bootstrap_server");
     // Show even the options that `-h` hides, but not those that the top of the page lists.
-    let shown = command.clone().mut_args(|option| {
+    let mut shown = command.clone().mut_args(|option| {
         let is_listed_at_top = connects && is_shared(&option);
         option.hide_short_help(is_listed_at_top)
     });
+    let examples = command.get_after_help().cloned();
+    if examples.as_ref() == above {
+        shown = shown.after_help(None::<&str>);
+    }
     push_help(page, shown);
 
     for sub in command.get_subcommands_mut() {
         if sub.get_name() != "help" {
-            describe(page, sub, depth + 1);
+            describe(page, sub, depth + 1, examples.as_ref());
         }
     }
 }

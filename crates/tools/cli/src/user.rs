@@ -48,7 +48,7 @@ enum UserCommand {
         #[arg(value_parser = clap::value_parser!(u16).range(4096..=16384))]
         iterations: u16,
     },
-    /// Delete a user's credentials; its ACLs, quotas and open sessions remain
+    /// Delete a user's credentials and close its connections; its ACLs and quotas remain
     #[command(after_help = "Examples:\n  ottla user delete alice")]
     Delete {
         #[command(flatten)]

@@ -451,7 +451,6 @@ fn a_deleted_segment_is_freed_in_steps_unless_it_has_a_reader() {
     }
 }
 
-/// Found by the simulator: a retry was stored twice after local retention and a power loss.
 #[test]
 fn a_retry_is_recognized_after_its_segment_is_deleted_and_the_power_fails() {
     for seed in 0..60 {
