@@ -91,6 +91,46 @@ def test_every_compatibility_level_accepts_and_rejects_the_right_schema_changes(
             assert verdict == {"is_compatible": allowed or "TRANSITIVE" not in level}
 
 
+#: For each format, two schemas that parse each other's data but alter it, and the refusal's words for them.
+_ALTERED = {
+    "avro-scale": (
+        *(record(paid={"type": "bytes", "logicalType": "decimal", "precision": 12, "scale": n}) for n in (2, 4)),
+        "scale 2", "scale 4",
+    ),
+    "avro-unit": (
+        *(record(paid={"type": "long", "logicalType": f"timestamp-{unit}"}) for unit in ("millis", "micros")),
+        "timestamp-millis", "timestamp-micros",
+    ),
+    "json": (
+        *(_json({"properties": {"paid": {"contentEncoding": name}}}) for name in ("base64", "base16")),
+        "base64", "base16",
+    ),
+    "protobuf": (
+        *(_proto(f"message M {{ {kind} paid = 1; }}") for kind in ("int64", "uint64")), "as int64", "as uint64"
+    ),
+}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("kind", _ALTERED)
+def test_a_change_that_alters_values_is_refused_unless_it_is_imported_or_nothing_is_checked(
+    rest: Rest, subject: str, kind: str
+) -> None:
+    old, new, *meanings = _ALTERED[kind]
+    register = f"POST /subjects/{subject}/versions"
+    rest.register(subject, old)
+    for level in (a + b for a in ("BACKWARD", "FORWARD", "FULL") for b in ("", "_TRANSITIVE")):
+        rest(f"PUT /config/{subject}", {"compatibility": level})
+        assert {rest.error(register, new, word) for word in ("paid", *meanings)} == {40901}, level
+    rest(f"PUT /config/{subject}", {"compatibility": "NONE"})
+    number = rest.register(subject, new)
+    rest(f"PUT /config/{subject}", {"compatibility": "FULL_TRANSITIVE"})
+    assert rest.register(subject, new) == number
+
+    rest(f"PUT /mode/:.{subject}:", {"mode": "IMPORT"})
+    assert [rest.register(f":.{subject}:a", body | {"id": n}) for n, body in ((1, old), (2, new))] == [1, 2]
+
+
 def test_the_compatibility_endpoint_returns_verdicts_and_messages(rest: Rest, subject: str) -> None:
     check = f"POST /compatibility/subjects/{subject}/versions"
     two, one = ({"type": "enum", "name": "E", "symbols": list(symbols)} for symbols in ("AB", "A"))

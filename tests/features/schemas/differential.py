@@ -32,10 +32,13 @@ class Registry:
     def get(self, subject: str, **parameters: str) -> dict:
         return self.session.get(f"{self.url}/subjects/{subject}/versions/1", params=parameters).json()
 
-    def reads(self, reader: str, writer_subject: str) -> bool:
+    def violated_rules(self, reader: str, writer_subject: str) -> set[str]:
+        """Returns the rules by which `reader` cannot read the subject's schema, such as TYPE_MISMATCH."""
         body = {"schemaType": self.schema_type, "schema": reader}
         url = f"{self.url}/compatibility/subjects/{writer_subject}/versions/1"
-        return self.session.post(url, json=body).json()["is_compatible"]
+        verdict = self.session.post(url, json=body, params={"verbose": "true"}).json()
+        assert verdict["is_compatible"] == (not verdict["messages"]), verdict
+        return {message.rpartition("(")[2].rstrip(")") for message in verdict["messages"]}
 
 
 class Tally:

@@ -1,6 +1,7 @@
 """Avro verdicts and payloads, compared with what fastavro really reads and writes."""
 
 import io
+import itertools
 import json
 from collections import Counter
 
@@ -11,13 +12,16 @@ from fastavro.read import SchemaResolutionError
 
 from features.schemas import records
 from features.schemas.avro_pairs import Generator, values
+from features.schemas.differential import Registry
 from harness.cli import Cli
+from harness.ottla import OttlaProcesses
 
-#: Avro's specification promotes bytes to string, although not all bytes are UTF-8.
-NOT_UTF8 = "compatible, but fastavro cannot read bytes that are not UTF-8 as a string"
+VALUE_CHANGED = "VALUE_CHANGED"
+#: For each type that can be promoted, a value that needs all of its bits.
+EXTREMES = {"int": 2**31 - 1, "long": 2**63 - 1, "float": 1 + 2**-23, "string": "Zürich", "bytes": b"\xff"}
 
 
-def encode(schema: dict, value: object) -> bytes:
+def encode(schema: dict | str, value: object) -> bytes:
     out = io.BytesIO()
     fastavro.schemaless_writer(out, schema, value)
     return out.getvalue()
@@ -35,22 +39,36 @@ def read_errors(writer: dict, reader: dict) -> set[type]:
 
 
 @pytest.mark.parametrize("count", [40, pytest.param(500, marks=pytest.mark.full)])
-def test_avro_compatibility_verdicts_match_what_fastavro_can_read(client: SchemaRegistryClient, count: int) -> None:
+def test_avro_compatibility_verdicts_match_what_fastavro_can_read(node: OttlaProcesses, count: int) -> None:
+    registry = Registry(node.registry_url(1), "AVRO")
     outcomes: Counter[str] = Counter()
     for seed in range(count):
         pair = Generator(seed).pair()
-        for direction, (writer, reader) in enumerate([pair, pair[::-1]]):
-            subject = f"pair-{seed}-{direction}"
-            client.register_schema(subject, Schema(json.dumps(writer), "AVRO"))
-            compatible = client.test_compatibility(subject, Schema(json.dumps(reader), "AVRO"))
-            errors = read_errors(writer, reader)
-            if compatible and errors == {UnicodeDecodeError}:
-                outcomes[NOT_UTF8] += 1
-                continue
-            assert compatible == (SchemaResolutionError not in errors), f"seed {seed}:\n{writer}\n{reader}"
-            outcomes["compatible" if compatible else "incompatible"] += 1
+        for writer, reader in [pair, pair[::-1]]:
+            rules = registry.violated_rules(json.dumps(reader), registry.register(json.dumps(writer)))
+            errors, shown = read_errors(writer, reader), f"seed {seed}:\n{writer}\n{reader}"
+            assert bool(rules - {VALUE_CHANGED}) == (SchemaResolutionError in errors), shown
+            assert rules or not errors, shown
+            outcomes["incompatible" if rules else "compatible"] += 1
     print(dict(outcomes))
     assert min(outcomes["compatible"], outcomes["incompatible"]) > count / 4
+
+
+def test_a_promotion_is_refused_exactly_if_it_alters_a_value(node: OttlaProcesses) -> None:
+    registry = Registry(node.registry_url(1), "AVRO")
+    numbers = itertools.combinations(["int", "long", "float", "double"], 2)
+    for writer, reader in [*numbers, ("string", "bytes"), ("bytes", "string")]:
+        value = EXTREMES[writer]
+        written = io.BytesIO(encode(writer, value))
+        read = fastavro.schemaless_reader(written, writer, reader, handle_unicode_errors="replace")
+        # Python has only one floating-point type, so the value is stored in the reader's type to round it.
+        stored = encode(reader, read)
+        if writer in ("string", "bytes"):
+            is_altered = stored != encode(writer, value)
+        else:
+            is_altered = fastavro.schemaless_reader(io.BytesIO(stored), reader) != value
+        rules = registry.violated_rules(json.dumps(reader), registry.register(json.dumps(writer)))
+        assert rules == ({VALUE_CHANGED} if is_altered else set()), (writer, reader)
 
 
 def test_decoding_matches_fastavro(cli: Cli, client: SchemaRegistryClient) -> None:

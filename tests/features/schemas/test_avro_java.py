@@ -132,7 +132,9 @@ def test_avro_compatibility_verdicts_match_the_java_library(java: Java, registry
         pair = [json.dumps(each) for each in Generator(seed).pair()]
         for writer, reader in [pair, pair[::-1]]:
             theirs = java("reads", reader, writer)
-            if registry.reads(reader, registry.register(writer)) == (theirs == "COMPATIBLE"):
+            # Java does not ask whether a promotion alters values. test_avro.py checks that rule.
+            rules = registry.violated_rules(reader, registry.register(writer)) - {"VALUE_CHANGED"}
+            if (not rules) == (theirs == "COMPATIBLE"):
                 tally.count(theirs.lower())
             else:
                 tally.fail(f"Java says {theirs}", f"\n{writer}\n{reader}")

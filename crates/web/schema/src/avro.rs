@@ -4,6 +4,7 @@ mod compare;
 mod decimal;
 mod defaults;
 mod encode;
+mod meaning;
 mod parse;
 mod print;
 mod read;

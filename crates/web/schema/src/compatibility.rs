@@ -41,6 +41,12 @@ impl Incompatibility {
         Self::new("TOO_COMPLEX", "the schemas are too complex to compare")
     }
 
+    /// The reader can parse the writer's data, but may get another value than was written.
+    pub(crate) fn value_changed(written: impl Display, read: impl Display) -> Self {
+        let reason = format!("a value that is written as {written} is read as {read}");
+        Self::new("VALUE_CHANGED", reason)
+    }
+
     /// Prepends `parent` to the path.
     pub(crate) fn within(mut self, parent: impl Display) -> Self {
         self.path = join_path(parent, &self.path);

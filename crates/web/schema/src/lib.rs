@@ -18,6 +18,7 @@ mod input;
 mod json;
 mod json_schema;
 mod limits;
+mod logical;
 mod protobuf;
 mod schema;
 mod source;

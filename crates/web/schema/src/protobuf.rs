@@ -16,6 +16,7 @@ mod symbols;
 mod to_json;
 mod tokens;
 mod validate;
+mod values;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -116,7 +117,7 @@ impl Protobuf {
     }
 
     pub(crate) fn compare(&self, writer: &Self) -> Vec<Incompatibility> {
-        compare::compare(&self.file.lowered, &writer.file.lowered)
+        compare::compare(&self.file, &writer.file)
     }
 
     pub(crate) fn message_name(&self, frame: &Frame<'_>) -> Option<String> {

@@ -1,14 +1,16 @@
 //! Checks whether one Avro schema can read the data of another ("Schema Resolution" in the
 //! specification).
 //!
-//! Logical types are ignored, as in Avro's Java library. Each pair of types is visited once, from a
-//! queue, so recursive and deeply chained schemas need no stack.
+//! Unlike Avro's Java library, the check also refuses types that resolve but alter values. Each
+//! pair of types is visited once, from a queue, so recursive and deeply chained schemas need no
+//! stack.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use indexmap::IndexMap;
 
+use super::meaning::value_change;
 use super::types::{Field, Kind, Type, TypeId, Types, split_name};
 use crate::compatibility::{Incompatibility, REPORTED_MAX};
 use crate::error::join_path;
@@ -103,7 +105,11 @@ impl Check<'_> {
                 }
             }
             (Kind::Record(reader), Kind::Record(writer)) => self.fields(reader, writer, path),
-            _ => {}
+            _ => {
+                if let Some(change) = value_change(reader, writer) {
+                    self.report(change.rule, path, change.reason);
+                }
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! Assertions: the JSON Schema keywords that have no subschemas, such as `maximum`. Checks whether
-//! a writer's assertions imply a reader's.
+//! a writer's assertions imply a reader's. The annotations that say how to decode a value count as
+//! assertions.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Number, Value};
 
 use crate::compatibility::Incompatibility;
+use crate::logical::Logical;
 
 /// A set of JSON types. Bit `n` stands for `TYPE_NAMES[n]`, where `number` excludes integers.
 pub(super) type TypeSet = u8;
@@ -37,6 +39,9 @@ const BOUNDS: [(&str, TypeSet); 12] = [
     ("maxProperties", OBJECT),
 ];
 
+/// The values of `contentEncoding` that encode nothing (RFC 2045, section 6.2).
+const IDENTITY_ENCODINGS: [&str; 3] = ["7bit", "8bit", "binary"];
+
 pub(super) type Verdict = Result<(), Incompatibility>;
 
 #[derive(Debug, Default, PartialEq)]
@@ -48,6 +53,10 @@ pub(super) struct Assertions {
     multiple_of: Option<Number>,
     pattern: Option<String>,
     unique_items: bool,
+    /// The `contentEncoding` in lowercase, unless it leaves the text as it is.
+    encoding: Option<String>,
+    /// The logical type that Kafka Connect's converter puts into `title`.
+    logical: Option<Logical>,
     /// Required properties, and whether each has a default.
     required: BTreeMap<String, bool>,
     /// For each property, the other properties that are required when it is present.
@@ -94,6 +103,13 @@ impl Assertions {
             multiple_of: schema["multipleOf"].as_number().cloned(),
             pattern: schema["pattern"].as_str().map(str::to_owned),
             unique_items: schema["uniqueItems"] == true,
+            encoding: schema["contentEncoding"]
+                .as_str()
+                .map(str::to_ascii_lowercase)
+                .filter(|name| !IDENTITY_ENCODINGS.contains(&name.as_str())),
+            logical: schema["title"].as_str().and_then(|name| {
+                Logical::of_connect(name, schema["connect.parameters"]["scale"].as_str())
+            }),
             required: required.collect(),
             dependencies: dependencies
                 .map(|(key, names)| (key.clone(), strings(names).collect()))
@@ -107,7 +123,8 @@ impl Assertions {
             .flatten();
         let texts = sets
             .chain(this.required.keys())
-            .chain(this.dependencies.keys());
+            .chain(this.dependencies.keys())
+            .chain(&this.encoding);
         this.cost = texts.map(|text| text_cost(text)).sum();
         this
     }
@@ -175,7 +192,27 @@ impl Assertions {
         if types & OBJECT != 0 {
             self.accept_required(writer)?;
         }
-        Ok(())
+        self.accept_meaning(writer, types)
+    }
+
+    /// Checks that the reader decodes a value only as the writer encoded it. A reader that declares
+    /// nothing gets the JSON value as it was written.
+    fn accept_meaning(&self, writer: &Self, types: TypeSet) -> Verdict {
+        if let Some(read) = &self.encoding
+            && types & STRING != 0
+            && self.encoding != writer.encoding
+        {
+            let written = writer.encoding.as_deref().unwrap_or("plain text");
+            return Err(Incompatibility::value_changed(written, read));
+        }
+        match (self.logical, writer.logical) {
+            _ if types & (NUMBER | STRING) == 0 => Ok(()),
+            (Some(read), None) => Err(Incompatibility::value_changed("a plain value", read)),
+            (Some(read), Some(written)) if !read.preserves(written) => {
+                Err(Incompatibility::value_changed(written, read))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn accept_required(&self, writer: &Self) -> Verdict {

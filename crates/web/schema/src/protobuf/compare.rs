@@ -1,16 +1,22 @@
 //! Checks whether one Protobuf file can read the data of another ("Updating a Message Type" in the
 //! language guide). Messages are matched by name, and fields by number. An imported message is
-//! compared only if a field uses it.
+//! compared only if a field uses it. A change that the guide calls compatible is refused if it
+//! alters values.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use prost::encoding::WireType;
-use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, OneofDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor};
 
+use super::compile::Compiled;
 use super::messages::type_name;
+use super::values;
 use crate::compatibility::Incompatibility;
+use crate::limits::StepLimit;
 
-pub(super) fn compare(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<Incompatibility> {
+pub(super) fn compare(reading: &Compiled, writing: &Compiled) -> Vec<Incompatibility> {
+    let reader = &reading.lowered;
+    let writer = &writing.lowered;
     let read = reader.package_name();
     let written = writer.package_name();
     if read != written {
@@ -21,7 +27,11 @@ pub(super) fn compare(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<I
     let own =
         messages.filter(|message| message.parent_file() == *writer && !message.is_map_entry());
     let mut check = Check {
+        reading,
+        writing,
         queue: own.collect(),
+        enums: BTreeSet::new(),
+        budget: StepLimit::SEARCH,
         found: Vec::new(),
     };
     let mut seen = BTreeSet::new();
@@ -34,16 +44,26 @@ pub(super) fn compare(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<I
             }
         }
     }
+    if !check.budget.spend(0) {
+        return vec![Incompatibility::too_complex()];
+    }
     check.found
 }
 
-struct Check {
+struct Check<'a> {
+    reading: &'a Compiled,
+    writing: &'a Compiled,
     /// The writer's messages that remain to be compared.
     queue: VecDeque<MessageDescriptor>,
+    /// The reader's types and the writer's enums that have been compared, by name. Many fields may
+    /// use one large enum.
+    enums: BTreeSet<(String, String)>,
+    /// Bounds the comparisons of enum values.
+    budget: StepLimit,
     found: Vec<Incompatibility>,
 }
 
-impl Check {
+impl Check<'_> {
     fn message(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
         // Payloads do not contain oneof names. So a writer's oneof still exists if the reader has a
         // oneof of that name, or has one of its fields in any oneof.
@@ -56,6 +76,7 @@ impl Check {
         for written in writer.fields() {
             let read = reader.get_field(written.number());
             let path = written.full_name();
+            self.report_change(values::moved_field(reader, &written), path);
             match &read {
                 Some(read) => self.field(read, &written),
                 None if written.is_required() => {
@@ -77,6 +98,7 @@ impl Check {
                 );
             }
         }
+        self.extensions(reader, writer);
         for read in reader.fields().filter(FieldDescriptor::is_required) {
             if !writer
                 .get_field(read.number())
@@ -91,6 +113,23 @@ impl Check {
         }
         for oneof in reader.oneofs() {
             self.oneof(&oneof, writer);
+        }
+    }
+
+    /// Compares the types of the field numbers that are extensions in at least one schema.
+    fn extensions(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        let extensions = reader.extensions().map(|read| (read.number(), read.kind()));
+        let extensions = BTreeMap::from_iter(extensions);
+        for written in writer.fields() {
+            if let Some(read) = extensions.get(&written.number()) {
+                self.kind(read, &written.kind(), written.full_name());
+            }
+        }
+        for written in writer.extensions() {
+            let field = reader.get_field(written.number()).map(|read| read.kind());
+            if let Some(read) = field.as_ref().or(extensions.get(&written.number())) {
+                self.kind(read, &written.kind(), written.full_name());
+            }
         }
     }
 
@@ -120,6 +159,7 @@ impl Check {
         let read = reader.kind();
         let written = writer.kind();
         let path = reader.full_name();
+        let reported = self.found.len();
         match (&read, &written) {
             (Kind::Message(read), Kind::Message(written)) if reader.is_map() && writer.is_map() => {
                 for (read, written) in read.fields().zip(written.fields()) {
@@ -143,6 +183,12 @@ impl Check {
                 "the field is repeated in only one schema",
             );
         }
+        if self.found.len() == reported {
+            let change = values::lost_elements(reader, writer).or_else(|| {
+                values::changed_default((self.reading, reader), (self.writing, writer))
+            });
+            self.report_change(change, path);
+        }
     }
 
     fn kind(&mut self, reader: &Kind, writer: &Kind, path: &str) {
@@ -154,7 +200,7 @@ impl Check {
             }
             (Kind::Message(_), Kind::Message(_)) => "FIELD_NAMED_TYPE_CHANGED",
             (Kind::Message(_), _) | (_, Kind::Message(_)) => "FIELD_KIND_CHANGED",
-            _ if family(reader) == family(writer) => return,
+            _ if family(reader) == family(writer) => return self.scalar(reader, writer, path),
             _ => "FIELD_SCALAR_KIND_CHANGED",
         };
         let read = type_name(reader);
@@ -164,6 +210,21 @@ impl Check {
             path,
             &format!("reader type {read} cannot read {written}"),
         );
+    }
+
+    /// Compares two scalar or enum types that have the same wire encoding.
+    fn scalar(&mut self, reader: &Kind, writer: &Kind, path: &str) {
+        if let Kind::Enum(written) = writer {
+            let is_new = self.enums.insert((type_name(reader), type_name(writer)));
+            if !is_new || !self.budget.spend(written.values().len()) {
+                return;
+            }
+        }
+        self.report_change(values::changed_scalar(reader, writer), path);
+    }
+
+    fn report_change(&mut self, change: Option<Incompatibility>, path: &str) {
+        self.found.extend(change.map(|change| change.within(path)));
     }
 
     fn report(&mut self, rule: &'static str, path: &str, reason: &str) {

@@ -11,7 +11,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescr
 use super::descriptor::{Element, File, Options, Syntax};
 use super::guard::{self, Guard};
 use super::imports;
-use super::lower::lower;
+use super::lower::{TextFields, lower};
 use super::options::Encoder;
 use super::parse::{OPEN_END, parse};
 use super::symbols::{FileId, Symbols};
@@ -48,8 +48,7 @@ pub(super) struct Compiled {
     pub(super) lowered: FileDescriptor,
     /// The custom options whose names need a leading dot somewhere in the file.
     pub(super) shadowed: BTreeSet<String>,
-    /// The full names of the string fields whose values need not be valid UTF-8.
-    pub(super) unverified: BTreeSet<String>,
+    pub(super) texts: TextFields,
 }
 
 pub(super) fn compile(text: &str, references: &[Reference<'_>]) -> Result<Compiled> {
@@ -63,16 +62,14 @@ pub(super) fn compile(text: &str, references: &[Reference<'_>]) -> Result<Compil
         .get_file_by_name(ROOT_NAME)
         .expect("the file was just added");
     let Compiler {
-        shadowed,
-        unverified,
-        ..
+        shadowed, texts, ..
     } = compiler;
     Ok(Compiled {
         declared,
         syntax,
         lowered,
         shadowed,
-        unverified,
+        texts,
     })
 }
 
@@ -119,7 +116,7 @@ struct Compiler<'a> {
     /// The files whose imports are being compiled.
     stack: Vec<String>,
     shadowed: BTreeSet<String>,
-    unverified: BTreeSet<String>,
+    texts: TextFields,
 }
 
 impl Compiler<'_> {
@@ -163,7 +160,7 @@ impl Compiler<'_> {
             imports,
             public_imports: Vec::new(),
             weak_imports: Vec::new(),
-            ..lower(file.clone(), syntax, &mut self.unverified)?
+            ..lower(file.clone(), syntax, &mut self.texts)?
         };
         self.pool
             .decode_file_descriptor_proto(lowered.encode_to_vec().as_slice())

@@ -2,7 +2,7 @@
 //! feature that affects payloads becomes the label, type or option that has the same meaning in
 //! proto2 or proto3.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
 
@@ -50,16 +50,19 @@ struct Features {
     json_format: i32,
 }
 
-/// Lowers a file. Adds to `unverified` the full names of the string fields whose values need not be
-/// valid UTF-8.
-pub(super) fn lower(
-    mut file: File,
-    syntax: Syntax,
-    unverified: &mut BTreeSet<String>,
-) -> Result<File> {
+/// What lowered files no longer say about their `string` and `bytes` fields, by full name.
+#[derive(Debug, Default)]
+pub(super) struct TextFields {
+    /// The string fields whose values need not be valid UTF-8.
+    pub(super) unverified: BTreeSet<String>,
+    pub(super) defaults: BTreeMap<String, Vec<u8>>,
+}
+
+/// Lowers a file, and adds its fields to `texts`.
+pub(super) fn lower(mut file: File, syntax: Syntax, texts: &mut TextFields) -> Result<File> {
     let mut lowering = Lowering {
         syntax,
-        unverified,
+        texts,
         fits_proto3: syntax != Syntax::Proto2,
     };
     let mut defaults = Features::default();
@@ -99,7 +102,7 @@ pub(super) fn lower(
 
 struct Lowering<'a> {
     syntax: Syntax,
-    unverified: &'a mut BTreeSet<String>,
+    texts: &'a mut TextFields,
     /// Whether prost-reflect accepts the file as proto3.
     fits_proto3: bool,
 }
@@ -193,13 +196,16 @@ impl Lowering<'_> {
         let repeated = field.label() == Label::Repeated;
         let packed = flag(&field.options, PACKED).unwrap_or(features.repeated_encoding != EXPANDED);
         field.options = repeated.then(|| only(PACKED, packed));
-        if matches!(field.kind(), Type::String | Type::Bytes) {
+        if matches!(field.kind(), Type::String | Type::Bytes)
+            && let Some(default) = &mut field.default_value
+        {
             // Clear the default: payloads do not depend on it, and the schema text is printed from
             // the original file, not the lowered file.
-            field.default_value.iter_mut().for_each(Vec::clear);
+            let name = qualify(scope, &field.name);
+            self.texts.defaults.insert(name, std::mem::take(default));
         }
         if field.kind() == Type::String && features.utf8_validation == NOT_VERIFIED {
-            self.unverified.insert(qualify(scope, &field.name));
+            self.texts.unverified.insert(qualify(scope, &field.name));
         }
         if self.syntax < Syntax::Edition2023 || in_map {
             return Ok(());

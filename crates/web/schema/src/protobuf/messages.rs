@@ -65,7 +65,7 @@ impl Messages {
         let id = |message: MessageDescriptor| ids[message.full_name()];
         let table = all
             .iter()
-            .map(|message| Message::new(message, &compiled.unverified, &id))
+            .map(|message| Message::new(message, &compiled.texts.unverified, &id))
             .collect::<Result<_, _>>()?;
         Ok(Self {
             table,

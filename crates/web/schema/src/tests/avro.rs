@@ -23,6 +23,22 @@ fn compatibility_checks_give_the_verdicts_in_the_test_data() {
     );
 }
 
+#[test]
+fn a_changed_scale_in_a_reference_is_reported_with_the_field_and_both_meanings() {
+    let [old, new] = [2, 4].map(|scale| {
+        let money = format!(
+            r#"{{"type":"fixed","name":"Money","size":8,"logicalType":"decimal","precision":12,"scale":{scale}}}"#
+        );
+        let text = RECORD.replace('%', r#"["null","Money"]"#);
+        parse(Format::Avro, &text, &[("Money", &money)])
+    });
+    assert_eq!(
+        new.incompatibilities(&old, Policy::Lenient)[0].to_string(),
+        "f: a value that is written as decimal(precision 12, scale 2) is read as \
+         decimal(precision 12, scale 4) (VALUE_CHANGED)"
+    );
+}
+
 /// A regression test for <https://github.com/Aiven-Open/karapace/issues/411> and issue 422 there.
 #[test]
 fn the_canonical_text_ignores_formatting_and_keeps_properties() {

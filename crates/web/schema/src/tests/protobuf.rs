@@ -72,6 +72,24 @@ fn an_incompatible_change_in_an_imported_message_is_reported() {
 }
 
 #[test]
+fn one_well_known_type_cannot_replace_another() {
+    let with = |file: &str, name: &str| {
+        proto(&format!(
+            "syntax = 'proto3'; import 'google/{file}.proto'; message M {{ google.{name} a = 1; }}"
+        ))
+    };
+    let timestamp = with("protobuf/timestamp", "protobuf.Timestamp");
+    let duration = with("protobuf/duration", "protobuf.Duration");
+    assert_eq!(
+        verdict(&duration, &timestamp, Policy::Strict),
+        "FIELD_NAMED_TYPE_CHANGED M.a"
+    );
+    let day = with("type/dayofweek", "type.DayOfWeek");
+    let month = with("type/month", "type.Month");
+    assert_eq!(verdict(&month, &day, Policy::Strict), "VALUE_CHANGED M.a");
+}
+
+#[test]
 fn public_imports_are_transitive_and_others_are_not() {
     let with = |forwarder| {
         let references = [
