@@ -7,15 +7,16 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPException
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from harness import http, topics
+from harness import cgroups, http, topics
 from harness.clients import librdkafka
 from harness.clients.rest import TOPIC, RegistryError, Rest, avro, nodes, record, stored
 from harness.codes import Code
-from harness.ottla import OttlaProcesses
+from harness.ottla import Launch, OttlaProcesses
 from harness.properties import REGISTRY
 from harness.protocol.brokers import Brokers
 from harness.protocol.partition import COMPACT, Partition, batch
@@ -155,3 +156,24 @@ def test_every_node_counts_a_stored_schema_against_the_memory_share_of_its_write
         assert rest("GET /subjects") == ["foreign", "own"]
         names = [f'ottla_budget_{name}{{resource="registry_stored_bytes"}}' for name in ("largest_share", "used")]
         assert [cluster.metric(node, name) // 10_000 for name in names] == [10, 15]
+
+
+@pytest.mark.root
+def test_a_registry_beyond_the_limit_of_a_small_node_starts_serves_and_deletes(binary: Path) -> None:
+    schemas = [record(doc=f"{number} {'x' * 900_000}") for number in range(40)]
+    with cgroups.container(256) as prefix, OttlaProcesses(binary, brokers=1, extra=REGISTRY) as cluster:
+        rest = nodes(cluster)[1]
+        ids = [rest.register(f"s{number}", schema) for number, schema in enumerate(schemas)]
+        cluster.stop(1)
+        cluster.launch[1] = Launch(prefix)
+        cluster.restart(1)
+
+        assert len(until("the registry", 60, lambda: _attempt(rest, "GET /subjects"))) == len(schemas)
+        assert (rest.register("s0", schemas[0]), rest.error(f"GET /schemas/ids/{ids[-1]}")) == (ids[0], None)
+        assert rest.error("POST /subjects/new/versions", avro("int"), f"of {32 << 20} bytes") == 42209
+        limited = ("schema_cache_bytes", "registry_request_bytes", "registry_response_bytes")
+        capacities = [cluster.metric(1, f'ottla_budget_capacity{{resource="{name}"}}') for name in limited]
+        assert [int(each) >> 20 for each in capacities] == [16, 8, 25]
+        for number in range(20):
+            rest.purge(f"s{number}")
+        rest.register("new", avro("int"))

@@ -11,9 +11,10 @@ use lru::LruCache;
 use ottla_budget::{Ledger, Tenant, Usage};
 use ottla_schema::Schema;
 
-use crate::content::{Content, Version};
-
-const CACHED_BYTES_MAX: usize = 128 << 20;
+use crate::{
+    content::{Content, Version},
+    limits::Capacities,
+};
 
 pub(crate) struct Cache {
     /// Each tenant's parsed schemas, keyed by the memory address of their [`Content`]. A tenant
@@ -31,7 +32,7 @@ struct Entry {
 
 impl Default for Cache {
     fn default() -> Cache {
-        Cache::new(CACHED_BYTES_MAX)
+        Cache::new(Capacities::default().cached)
     }
 }
 

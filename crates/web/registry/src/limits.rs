@@ -1,5 +1,5 @@
-//! Limits on the memory and threads that requests use, shared fairly between tenants (guarantee
-//! `tenant-fairness`).
+//! The registry's limits on memory, which follow the node's, and on threads. Tenants share them
+//! fairly (guarantee `tenant-fairness`).
 
 use std::time::Duration;
 
@@ -23,6 +23,41 @@ const HANDLER_TIME_MAX: Duration = Duration::from_secs(5);
 /// Responses up to this size do not count against the memory budget, so clients that read slowly
 /// cannot block them. Each connection has at most one response in flight.
 pub(crate) const SMALL_RESPONSE_BYTES: usize = 64 << 10;
+
+/// A smaller node is treated as one of this size, below which the largest request or listing would
+/// not fit.
+const MEMORY_BYTES_MIN: u64 = 256 << 20;
+
+/// The registry's limits on memory, in bytes. The default is that of a large node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Capacities {
+    pub(crate) stored: usize,
+    pub(crate) cached: usize,
+    pub(crate) requests: usize,
+    pub(crate) responses: usize,
+}
+
+impl Capacities {
+    /// Returns the limits of a node with this much memory, which is `None` if it is unknown.
+    pub(crate) fn of(memory_bytes: Option<u64>) -> Capacities {
+        let memory = memory_bytes.unwrap_or(u64::MAX).max(MEMORY_BYTES_MIN);
+        let part = |divisor: u64, most: usize| {
+            usize::try_from(memory / divisor).map_or(most, |bytes| bytes.min(most))
+        };
+        Capacities {
+            stored: part(8, 256 << 20),
+            cached: part(16, 128 << 20),
+            requests: part(32, 32 << 20),
+            responses: part(10, 64 << 20),
+        }
+    }
+}
+
+impl Default for Capacities {
+    fn default() -> Capacities {
+        Capacities::of(None)
+    }
+}
 
 pub(crate) struct Limits {
     pub(crate) bodies: Budget,
@@ -49,20 +84,18 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
+impl Limits {
+    pub(crate) fn new(capacities: Capacities) -> Limits {
         Limits {
-            bodies: Budget::new("registry_request_bytes", 32 << 20),
+            bodies: Budget::new("registry_request_bytes", capacities.requests),
             body_timeout: Duration::from_secs(10),
-            responses: Budget::new("registry_response_bytes", 64 << 20),
+            responses: Budget::new("registry_response_bytes", capacities.responses),
             parsers: Budget::new("registry_parsers", 2),
             readers: Budget::new("registry_readers", 2),
             writers: Budget::new("registry_writers", 1),
         }
     }
-}
 
-impl Limits {
     pub(crate) fn usage(&self) -> [Usage; 5] {
         [
             &self.bodies,

@@ -84,6 +84,14 @@ pub(crate) enum SkippedRecord {
 }
 
 impl State {
+    /// Returns an empty state that refuses new writes beyond `capacity_bytes`. It still applies
+    /// every record of the topic.
+    pub(crate) fn new(capacity_bytes: usize) -> State {
+        let mut state = State::default();
+        state.charges.ledger.set_capacity(capacity_bytes);
+        state
+    }
+
     /// Returns a subject's versions in ascending order. Soft-deleted versions are included only if
     /// `deleted` is set.
     pub(crate) fn versions<'a>(

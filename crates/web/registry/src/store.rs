@@ -25,7 +25,7 @@ use crate::{
     cache::Cache,
     error::{Code, Result},
     host::Host,
-    limits::Limits,
+    limits::{Capacities, Limits},
     record::Record,
     snapshot::Snapshot,
 };
@@ -99,22 +99,20 @@ pub struct RegistryMetrics {
 }
 
 impl Registry {
-    /// Creates a registry on `topic`. The caller must run the returned task for as long as the
-    /// registry is used.
+    /// Creates a registry on `topic`, with limits that follow the node's memory. The caller must
+    /// run the returned task for as long as the registry is used.
     pub fn new(topic: &str, client: ClientConfig, host: Arc<dyn Host>) -> (Registry, Task) {
-        let reader = Arc::new(Reader::new(Topic::new(
-            topic,
-            client.clone(),
-            Arc::clone(&host),
-        )));
+        let capacities = Capacities::of(ottla_budget::memory_limit());
+        let read = Topic::new(topic, client.clone(), Arc::clone(&host));
+        let reader = Arc::new(Reader::new(read, capacities.stored));
         let (waiters, waiting) = mpsc::channel(WAITERS_MAX);
         let shared = Shared {
             writer: Topic::new(topic, client, host),
             reader: Arc::clone(&reader),
             waiters,
             refresh_due: Mutex::new(Instant::now()),
-            cache: Arc::default(),
-            limits: Limits::default(),
+            cache: Arc::new(Mutex::new(Cache::new(capacities.cached))),
+            limits: Limits::new(capacities),
             successes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             conflicts: AtomicU64::new(0),

@@ -13,10 +13,9 @@ use ottla_budget::{Ledger, Tenant, Usage};
 
 use crate::{
     error::{Code, Result},
+    limits::Capacities,
     record::{Key, Record},
 };
-
-const STORED_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Clone)]
 pub(crate) struct Charges {
@@ -32,7 +31,7 @@ pub(crate) struct Charges {
 impl Default for Charges {
     fn default() -> Charges {
         Charges {
-            ledger: Ledger::new("registry_stored_bytes", STORED_BYTES_MAX),
+            ledger: Ledger::new("registry_stored_bytes", Capacities::default().stored),
             records: HashMap::new(),
             refusals: Arc::default(),
         }
@@ -46,8 +45,11 @@ impl Charges {
             return Ok(());
         }
         self.refusals.fetch_add(1, Relaxed);
+        let Usage { used, capacity, .. } = self.ledger.usage();
         Err(Code::TooLarge.with(format!(
-            "{tenant} has used its share of the registry with {} bytes. Delete versions permanently, or configs.",
+            "{tenant} has used its share of the registry with {} bytes, and all users hold {used} of \
+             {capacity} bytes (registry_stored_bytes). Delete versions permanently, or configs. On \
+             a broker with less than 2 GiB, more memory raises the limit.",
             self.ledger.held(tenant)
         )))
     }

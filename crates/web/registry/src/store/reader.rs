@@ -24,16 +24,23 @@ const IN_PLACE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Reader {
     topic: Topic,
+    /// The limit on the state, for new writes.
+    capacity_bytes: usize,
     /// The current state. Only [`Reader::run`] changes it.
     state: Mutex<Arc<State>>,
 }
 
 impl Reader {
-    pub(super) fn new(topic: Topic) -> Reader {
+    pub(super) fn new(topic: Topic, capacity_bytes: usize) -> Reader {
         Reader {
             topic,
-            state: Mutex::default(),
+            capacity_bytes,
+            state: Mutex::new(Arc::new(State::new(capacity_bytes))),
         }
+    }
+
+    fn empty_state(&self) -> Arc<State> {
+        Arc::new(State::new(self.capacity_bytes))
     }
 
     pub(super) fn state(&self) -> Arc<State> {
@@ -48,7 +55,7 @@ impl Reader {
     ) {
         // Start from an empty state: after a panic the old state may hold half of a change, so the
         // first refresh must load everything again.
-        self.publish(Arc::default());
+        self.publish(self.empty_state());
         let mut waiters = Vec::new();
         let mut leader_epoch = None;
         while waiting.recv_many(&mut waiters, usize::MAX).await > 0 {
@@ -64,7 +71,7 @@ impl Reader {
     /// the state.
     async fn refresh(&self, leader_epoch: &mut Option<i32>) -> Result<()> {
         let Some(topic_id) = self.topic.id().await? else {
-            self.publish(Arc::default());
+            self.publish(self.empty_state());
             return Ok(());
         };
         let end = self.topic.end().await?;
@@ -122,7 +129,7 @@ impl Reader {
     }
 
     async fn load(&self, topic_id: TopicId, timeline: Timeline, mut end: i64) -> Result<()> {
-        let mut state = Arc::new(State::default());
+        let mut state = self.empty_state();
         Arc::make_mut(&mut state).topic_id = Some(topic_id);
         Arc::make_mut(&mut state).timeline = timeline;
         Arc::make_mut(&mut state).position = self.topic.start_offset().await?;

@@ -11,7 +11,7 @@ use crate::{
     SubjectName, Validator,
     cache::Cache,
     error::Code,
-    limits::{Limits, SMALL_RESPONSE_BYTES, check_time},
+    limits::{Capacities, Limits, SMALL_RESPONSE_BYTES, check_time},
 };
 
 fn record(name: &str, field: &str, of: &str) -> Value {
@@ -82,6 +82,24 @@ fn a_tenant_at_its_storage_limit_blocks_neither_other_tenants_nor_loading() {
             .call("PUT", "/mode?force=true", &json!({"mode": "READWRITE"}))
             .unwrap();
     }
+}
+
+#[test]
+fn the_limits_shrink_with_the_memory_but_hold_the_largest_request_and_listing() {
+    let mebibytes = |memory: u64| {
+        let of = Capacities::of(Some(memory << 20));
+        [of.stored, of.cached, of.requests, of.responses].map(|bytes| bytes >> 20)
+    };
+    assert_eq!(mebibytes(12), [32, 16, 8, 25]);
+    assert_eq!(mebibytes(512), [64, 32, 16, 51]);
+    assert_eq!(mebibytes(2048), [256, 128, 32, 64]);
+    assert_eq!(Capacities::of(Some(1 << 40)), Capacities::default());
+
+    let smallest = Limits::new(Capacities::of(Some(0)));
+    let tenant = Tenant::named("a");
+    assert!(smallest.bodies.try_acquire(&tenant, 3 << 20).is_ok());
+    let listing = "x".repeat(16 << 20);
+    smallest.charge_response(&tenant, listing).unwrap();
 }
 
 #[test]
@@ -162,7 +180,7 @@ fn the_schema_cache_evicts_from_the_tenant_that_uses_the_most() {
 async fn unfinished_bodies_delay_no_other_tenant_and_time_out() {
     let limits = Limits {
         body_timeout: Duration::from_millis(20),
-        ..Limits::default()
+        ..Limits::new(Capacities::default())
     };
     let greedy = Tenant::named("greedy");
     let endless = || Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
@@ -192,7 +210,7 @@ fn unsent_responses_block_only_further_large_responses_to_the_same_tenant() {
     let large = SMALL_RESPONSE_BYTES + 1;
     let limits = Limits {
         responses: ottla_budget::Budget::new("bytes", 5 * large),
-        ..Limits::default()
+        ..Limits::new(Capacities::default())
     };
     let respond = |user, bytes| limits.charge_response(&Tenant::named(user), "x".repeat(bytes));
     let unsent = respond("greedy", 3 * large).unwrap();
@@ -205,7 +223,7 @@ fn unsent_responses_block_only_further_large_responses_to_the_same_tenant() {
 
 #[test]
 fn a_long_running_handler_is_stopped_when_another_tenant_waits_for_a_thread() {
-    let limits = Limits::default();
+    let limits = Limits::new(Capacities::default());
     let seconds = Duration::from_secs;
     for threads in [limits.parsers, limits.readers, limits.writers] {
         let take = |user| threads.try_acquire(&Tenant::named(user), 1).ok();
