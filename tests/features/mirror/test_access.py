@@ -1,15 +1,21 @@
-"""Which ACLs a mirror may copy from its source, and which of the broker's files a mirror's config may name."""
+"""Which ACLs a mirror copies and enforces, and which of the broker's files a mirror's config may name."""
 
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from features.mirror.rig import SETTINGS_LIMIT_S, Start
 from harness.authorized import AuthorizedNode
+from harness.bucket.mirror import Mirror
+from harness.bucket.topic import Topic
+from harness.cli import Cli
 from harness.plugins.failures import running
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
+
+_OPEN = {"allow.everyone.if.no.acl.found": "true"}
 
 
 @pytest.fixture
@@ -72,13 +78,76 @@ def test_a_mirror_does_not_restore_a_deleted_acl(source: AuthorizedNode, here: A
     assert [here.count_acls(PrincipalFilter=f"User:{user}") for user in ("bob", "alice")] == [0, 2]
 
 
+def refusal(source: AuthorizedNode, here: Cli, login: Cli | None = None) -> str:
+    """Returns the error of a `mirror create` that must fail, and that must name the option that accepts the risk."""
+    address = f"--source {source.bootstrap} --source-config {(login or source.admin_cli()).config}"
+    error = here.run(f"mirror create refused {address} --topics orders", code=1).err
+    assert "--skip-access" in error and here.json("mirror status") == []
+    return error
+
+
+def test_a_cluster_without_an_authorizer_refuses_a_protected_source_unless_that_is_accepted(
+    source: AuthorizedNode, start: Start, binary: Path
+) -> None:
+    here, login = start(brokers=1), f"--source-config {source.admin_cli().config}"
+    # Without any ACL, only super users may read the source.
+    assert "no authorizer" in refusal(source, here.cli)
+    assert "the source enforces ACLs" in Cli(binary).run(f"mirror check --source {source.bootstrap} {login}").out
+    source.admin_cli().run("acl add bob read,describe-configs --topic * --group *")
+    assert "cannot list the ACLs" in refusal(source, here.cli, source.admin_cli().login("bob"))
+
+    mirror = Mirror(source.bootstrap, here, options=f"{login} --skip-access").wait()
+    assert "no authorizer" in mirror.run("alter", "--all-access", code=1)
+    mirror.promote()
+
+
+def test_a_cluster_that_allows_everyone_refuses_a_source_that_is_stricter(
+    request: pytest.FixtureRequest, binary: Path, source: AuthorizedNode
+) -> None:
+    with (
+        running(AuthorizedNode("processes", binary, _OPEN), request.session) as here,
+        running(AuthorizedNode("processes", binary, _OPEN), request.session) as open_source,
+    ):
+        assert "allow.everyone.if.no.acl.found=false" in refusal(source, here.admin_cli())
+        open_source.admin_cli().run("topic create orders")
+        open_source.admin_cli().run("acl add bob read --topic orders --group billing")
+        assert "--all-access" in refusal(open_source, here.admin_cli())
+        mirror(open_source, here, "orders", "--all-access")
+        wait_for_acls(here, "bob", 2)
+
+
+def test_a_source_that_is_secured_later_is_a_problem_until_that_is_accepted(start: Start) -> None:
+    source, here = start(brokers=1), start(brokers=1)
+    mirror = Mirror(source, here, topic := Topic(source)).wait()
+    authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    source.cluster.restart_with(1, {"authorizer.class.name": authorizer, "super.users": "User:ANONYMOUS"})
+    mirror.reports("problems", "no authorizer", SETTINGS_LIMIT_S)
+    assert "no authorizer" in here.cli.run("cluster health", code=1).all
+    keys = topic.fill(10)
+    until("the records", 60, lambda: topic.at(here).keys() == keys)
+    mirror.run("alter", f"--source {source.bootstrap},{source.bootstrap}")
+    mirror.run("promote", "--no-wait")
+    mirror.reports("waiting_for", "the problems to be solved")
+    mirror.run("alter", "--skip-access")
+    mirror.reports("state", "promoted")
+
+
+def test_a_mirror_that_starts_to_skip_access_keeps_the_acls_that_it_has_copied(
+    source: AuthorizedNode, here: AuthorizedNode
+) -> None:
+    source.admin_cli().run("acl add bob read --topic orders")
+    mirror(source, here, "orders")
+    here.admin_cli().run("mirror alter orders --skip-access")
+    until("the notice", 60, lambda: "do not follow" in here.admin_cli().attempt("mirror status orders").out)
+    assert here.count_acls(PrincipalFilter="User:bob") == 1
+
+
 def test_allow_everyone_if_no_acl_found_does_not_allow_undeleting_a_mirrors_topic(
     request: pytest.FixtureRequest, binary: Path, source: AuthorizedNode
 ) -> None:
     source.admin_cli().run("produce orders", stdin="private")
-    fallback = {"allow.everyone.if.no.acl.found": "true"}
-    with running(AuthorizedNode("processes", binary, fallback), request.session) as here:
-        mirror(source, here, "orders")
+    with running(AuthorizedNode("processes", binary, _OPEN), request.session) as here:
+        mirror(source, here, "orders", "--skip-access")
         here.admin_cli().run("mirror delete orders --yes")
         assert "AUTHORIZATION_FAILED" in here.admin_cli().login("no_acl").attempt("topic undelete orders").err
         here.admin_cli().run("topic undelete orders")

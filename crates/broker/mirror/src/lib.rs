@@ -10,6 +10,7 @@
 //!
 //! # Invariants
 //! * The source is only read.
+//! * No setting is copied that is less durable than this cluster's default.
 //! * Log start offsets and group offsets follow the source only as far as the last consistent cut,
 //!   to which a forced promotion returns (guarantee `consistent-mirror`).
 //!
@@ -19,6 +20,8 @@ mod client;
 mod comparison;
 mod context;
 mod cut;
+mod durability;
+mod enforcement;
 mod gaps;
 mod groups;
 mod import;

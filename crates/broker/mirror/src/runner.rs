@@ -277,7 +277,7 @@ impl Runner<'_> {
     /// Returns what a planned promotion still waits for after the copy has caught up: problems to
     /// be solved, or the source to stay idle for [`IDLE_TIME`].
     fn promotion_obstacle(&self, status: &MirrorStatus) -> Option<String> {
-        if !status.problems.is_empty() {
+        if !status.problems.is_empty() || self.settings.problem.is_some() {
             return Some("the problems to be solved".to_owned());
         }
         self.missing_idle_time()
@@ -295,6 +295,9 @@ impl Runner<'_> {
             .await;
         if let Some(error) = &self.settings.error {
             return Err(error.clone());
+        }
+        if self.settings.problem.is_some() {
+            return Ok(());
         }
         promotion::verify(self.cx, image, view).await?;
         self.promote(PromotionMode::Planned).await
@@ -389,6 +392,7 @@ impl Runner<'_> {
         self.report_cut_time(&image, &mut status);
         status.notices.extend(self.settings.notices.iter().cloned());
         status.notices.extend(self.loop_state.groups.notices());
+        status.problems.extend(self.settings.problem.clone());
         status.problems.extend(self.loop_state.groups.overflow());
         limit_size(&mut status);
 

@@ -20,7 +20,7 @@ use ottla_tasks::Task;
 
 use crate::{
     context::{Context, Host, MirrorError},
-    member,
+    enforcement, member,
     messages::encode_reply,
     protocol::{Call, MirrorStatus, Reply},
     pull,
@@ -165,15 +165,15 @@ impl Mirrors {
     /// id.
     ///
     /// # Errors
-    /// Fails if the source cannot be read or is this cluster, or if this cluster already has a
-    /// topic with the name of a selected source topic.
+    /// Fails if the source cannot be read or is this cluster, if this cluster already has a topic
+    /// with the name of a selected source topic, or if it would not enforce the source's ACLs.
     pub async fn check(
         &self,
         name: &str,
         options: &MirrorOptions,
     ) -> Result<Option<String>, MirrorError> {
-        let (listing, mut survey) =
-            inspect(&Source::open(&self.0, options)?, &Target::of(&self.0)).await?;
+        let source = Source::open(&self.0, options)?;
+        let (listing, mut survey) = inspect(&source, &Target::of(&self.0)).await?;
         let image = self.0.broker.image();
         let is_here =
             |(name, topic): (&String, &Topic)| image.topic_ids.get(name).copied() == topic.id;
@@ -196,6 +196,16 @@ impl Mirrors {
                     "this cluster has a topic {local}: delete it, or select other topics"
                 ));
             }
+        }
+        // An existing mirror can always get a new address or password. Its status reports the ACLs.
+        let is_same_selection = image.mirrors.get(name).is_some_and(|mirror| {
+            mirror.options.topics == options.topics && mirror.options.access() == options.access()
+        });
+        if survey.problems.is_empty() && !is_same_selection {
+            let unenforced = enforcement::check(&source, self.0.server.authorizer.as_ref()).await?;
+            survey
+                .problems
+                .extend(unenforced.map(|reason| reason.to_string()));
         }
         survey.problems.truncate(PROBLEMS_NAMED);
         if survey.problems.is_empty() {

@@ -6,7 +6,7 @@ use ottla_access::{
     Acl, Operation, PatternType, Permission, QuotaEntity, QuotaError, QuotaKind, ResourceType,
 };
 use ottla_broker::ClusterConfigs;
-use ottla_client::{AdminError, ConfigEntry, ConfigResource as Resource, ErrorCode, RequestError};
+use ottla_client::{AdminError, ConfigEntry, ConfigResource as Resource, RequestError};
 use ottla_config::{
     DEAD_LETTER_CREATION, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, GroupSettings,
     REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config, check_topic_config, group_key,
@@ -16,7 +16,9 @@ use ottla_types::validate_topic_name;
 
 use crate::{
     context::{Context, MirrorError},
-    source::{Source, is_data},
+    durability::{Treatment, WeakSettings, is_less_durable},
+    enforcement::source_acls,
+    source::{Listing, Source, is_data},
 };
 
 /// Values of `config_source` in Kafka's DescribeConfigs response.
@@ -24,6 +26,8 @@ const OF_TOPIC: i8 = 1;
 pub(crate) const BY_DEFAULT: i8 = 5;
 const OF_GROUP: i8 = 8;
 const RESOURCES_PER_REQUEST: usize = 200;
+/// The replication factor of a copy, if the cluster has enough brokers and no higher default.
+const REPLICAS: usize = 3;
 /// The maximum number of ACLs after narrowing them to the copied topics. A prefixed or wildcard ACL
 /// becomes one ACL for each topic that it matches.
 const NARROWED_ACLS_MAX: usize = 100_000;
@@ -54,14 +58,17 @@ pub(crate) struct Target {
     cluster_configs: Configs,
     lacks_bucket: bool,
     server: Option<Arc<ServerConfig>>,
+    image: Option<Arc<Image>>,
 }
 
 impl Target {
     pub(crate) fn of(cx: &Context) -> Target {
         let image = cx.broker.image();
         let cluster = image.configs_of(&ConfigResource::ClusterDefault);
+        // A copy on fewer brokers may get more replicas later, so a `min.insync.replicas` that is
+        // stored now must be durable enough for those.
         let entries = ClusterConfigs::new(&image, &cx.server)
-            .describe_topic(None, 1)
+            .describe_topic(None, REPLICAS)
             .into_iter();
         Target {
             defaults: entries
@@ -70,7 +77,48 @@ impl Target {
             cluster_configs: cluster.cloned().unwrap_or_default(),
             lacks_bucket: cx.server.remote.is_none(),
             server: Some(Arc::clone(&cx.server)),
+            image: Some(image),
         }
+    }
+
+    /// Returns `default.replication.factor` if it is higher than a copy's usual replication factor.
+    pub(crate) fn replication_factor(&self) -> Option<i16> {
+        let dynamic = self.cluster_configs.get("default.replication.factor");
+        let dynamic = dynamic.and_then(|value| value.trim().parse().ok());
+        let factor = dynamic.or(self.server.as_ref()?.topics.default_replication_factor)?;
+        (usize::try_from(factor).ok()? > REPLICAS).then_some(factor)
+    }
+
+    /// Returns notices for the source's topics that have fewer replicas than a new copy gets.
+    pub(crate) fn replication_notices(&self, listing: &Listing) -> Vec<String> {
+        let brokers = self.image.as_ref().map(|image| image.brokers.len());
+        let wanted = match self.replication_factor() {
+            Some(factor) => factor.unsigned_abs().into(),
+            None => REPLICAS.min(brokers.unwrap_or(REPLICAS)),
+        };
+        let mut weak = WeakSettings::default();
+        for (name, topic) in listing.topics.iter().filter(|(name, _)| is_data(name)) {
+            let counts = topic.partitions.values().map(|each| each.replicas.len());
+            if let Some(count) = counts.min().filter(|count| *count < wanted) {
+                let setting = format!("the replication factor {count}");
+                weak.add(Treatment::NotCopied, setting, name);
+            }
+        }
+        weak.notices().collect()
+    }
+
+    /// Returns what happens to a config of `topic` that is less durable than this cluster's
+    /// default, or `None` for any other config.
+    fn treatment(&self, topic: &str, key: &str, value: &str) -> Option<Treatment> {
+        let default = self.defaults.get(key).map(String::as_str);
+        is_less_durable(key, value, default).then(|| {
+            let resource = ConfigResource::Topic(topic.to_owned());
+            let image = self.image.as_ref();
+            match image.and_then(|image| image.configs_of(&resource)?.get(key)) {
+                Some(stored) if stored == value => Treatment::Kept,
+                _ => Treatment::NotCopied,
+            }
+        })
     }
 
     /// Returns what this cluster lacks to write dead letters to `topic`, if the mirror copies
@@ -154,6 +202,7 @@ pub(crate) async fn topic_configs(
     );
     let mut all = BTreeMap::new();
     let mut notices = Vec::new();
+    let mut weak = WeakSettings::default();
     for (topic, entries) in describe(source, &resources).await? {
         let mut configs = Configs::new();
         let mut skip =
@@ -170,13 +219,21 @@ pub(crate) async fn topic_configs(
                         skip("tiering, because this cluster has no bucket");
                     }
                 }
-                Ok(()) => drop(configs.insert(key, value)),
+                Ok(()) => {
+                    let treatment = target.treatment(&topic, &key, &value);
+                    if let Some(treatment) = treatment {
+                        weak.add(treatment, format!("{key}={value}"), &topic);
+                    }
+                    if treatment != Some(Treatment::NotCopied) {
+                        configs.insert(key, value);
+                    }
+                }
                 Err(error) => skip(&error.to_string()),
             }
         }
         all.insert(topic, configs);
     }
-    Ok((all, notices))
+    Ok((all, weak.notices().chain(notices).collect()))
 }
 
 /// Returns the configs of topics or groups, by name.
@@ -325,11 +382,7 @@ fn narrow(
 
 async fn read_acls(source: &Source, notices: &mut Vec<String>) -> Result<Vec<Acl>, MirrorError> {
     let mut usable = Vec::new();
-    let acls = match source.client.acls().await {
-        Err(AdminError::Rejected(error)) if error.code == ErrorCode::SecurityDisabled => Vec::new(),
-        acls => acls.map_err(|error| MirrorError::of_source("list the ACLs", &error))?,
-    };
-    for acl in acls {
+    for acl in source_acls(source).await?.unwrap_or_default() {
         // Do not copy an ACL that denies all writes: operators use it to stop the producers on the
         // source, which then move to this cluster.
         let is_block = acl == write_block(&acl.resource_name);

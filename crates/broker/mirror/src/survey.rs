@@ -12,6 +12,7 @@ use ottla_types::Offset;
 
 use crate::{
     context::MirrorError,
+    enforcement,
     settings::{self, BY_DEFAULT, Target},
     source::{Listing, OffsetKind, Source, connect_to_source, is_data},
     users,
@@ -58,6 +59,14 @@ pub async fn survey(options: &MirrorOptions) -> Result<Survey, MirrorError> {
     let admin = connect_to_source(options)?;
     let source = Source::new(Box::new(admin.clone()), options)?;
     let (listing, mut survey) = inspect(&source, &Target::default()).await?;
+    // The target is unknown, so this is no problem yet. `inspect` has reported unreadable ACLs.
+    if let Ok(Some(_)) = enforcement::check(&source, None).await {
+        survey.notices.push(
+            "the source enforces ACLs: without --skip-access, a mirror is refused unless its \
+             cluster has an authorizer that is as strict"
+                .to_owned(),
+        );
+    }
 
     survey.groups = admin.list_groups().await.map_or(0, |groups| groups.len());
     survey.transactional_ids = admin
@@ -220,6 +229,7 @@ async fn count_settings(
     settings::topic_configs(source, target, &states).await?;
     let (settings, notices) = settings::read(source, target, &names, &names).await?;
     survey.notices.extend(notices);
+    survey.notices.extend(target.replication_notices(listing));
     survey.acls = settings
         .keys()
         .filter(|setting| matches!(setting, Setting::Acl(_)))

@@ -9,9 +9,11 @@ use ottla_config::DEAD_LETTER_PAIRS;
 use ottla_metadata::{
     ConfigResource, CopiedAccess, Mirror, MirrorChange, Setting, SettingValue, Settings,
 };
+use ottla_types::Level;
 
 use crate::{
     context::{Context, MirrorError, fitting},
+    enforcement,
     settings::{self, Target},
     source::{Listing, Source},
     users::{self, Users},
@@ -30,6 +32,9 @@ pub(crate) struct Synced {
     sent: Option<Settings>,
     users: Option<CachedUsers>,
     pub(crate) notices: Vec<String>,
+    /// Why the source's ACLs are not enforced here. The copying goes on, but a planned promotion
+    /// waits.
+    pub(crate) problem: Option<String>,
     pub(crate) error: Option<MirrorError>,
 }
 
@@ -86,10 +91,6 @@ fn unapplied_notices(cx: &Context, settings: &Settings, users: &BTreeSet<String>
         .iter()
         .filter(|name| !image.scram.users.contains_key(*name));
     notices.extend(missing.map(|name| format!("the SCRAM user {name} is missing here")));
-    let has_acls = settings.keys().any(|key| matches!(key, Setting::Acl(_)));
-    if has_acls && cx.server.authorizer.is_none() {
-        notices.push("the ACLs are copied, but not enforced: set authorizer.class.name".to_owned());
-    }
     notices
 }
 
@@ -143,8 +144,9 @@ impl Synced {
         let mut copies = Vec::from_iter(copies.map(|(_, topic)| topic.source_name.as_str()));
         let listed = listing.topics.keys().map(String::as_str);
         copies.extend(listed.filter(|topic| !image.topic_ids.contains_key(*topic)));
-        let (mut settings, mut notices) =
-            settings::read(source, &Target::of(cx), &names, &copies).await?;
+        let target = Target::of(cx);
+        let (mut settings, mut notices) = settings::read(source, &target, &names, &copies).await?;
+        notices.extend(target.replication_notices(listing));
         check_not_recreated(source, listing, &names).await?;
         // Copy dead-letter settings only if the source is trusted with all access: they could
         // redirect the records of any topic that the group reads on this cluster.
@@ -161,6 +163,8 @@ impl Synced {
             let copied = image.mirrors.get(name).map(|mirror| &mirror.copied);
             let follows = |key: &&Setting| match key {
                 Setting::Config(ConfigResource::Topic(topic), _) => topics.contains(topic.as_str()),
+                // A mirror that stops following the source's access rights keeps those it copied.
+                _ if key.is_access() => !source.options.skips_access,
                 _ => may_redirect || !directs_dead_letters(key),
             };
             let keys = BTreeSet::from_iter(
@@ -186,6 +190,13 @@ impl Synced {
             notices.push("ACLs, quotas and users do not follow the source".to_owned());
         }
         self.sent = Some(settings);
+        let unenforced = enforcement::check(source, cx.server.authorizer.as_ref()).await?;
+        self.problem = unenforced.map(|reason| reason.to_string());
+        // Below level 5 an operator cannot accept this for an existing mirror, and a rolling
+        // upgrade must not make the cluster unhealthy.
+        if image.level() < Level::V5 {
+            notices.extend(self.problem.take());
+        }
         self.notices = notices;
         Ok(())
     }

@@ -186,7 +186,8 @@ async fn describe(
     topics: &[(&str, &Topic)],
 ) -> Result<Vec<SourceTopic>, MirrorError> {
     let names = Vec::from_iter(topics.iter().map(|&(name, _)| name));
-    let (mut configs, _) = topic_configs(source, &Target::of(cx), &names).await?;
+    let target = Target::of(cx);
+    let (mut configs, _) = topic_configs(source, &target, &names).await?;
     let indexes = |topic: &Topic| (0..).take(topic.partitions.len());
     let all = topics.iter().flat_map(|&(name, topic)| {
         indexes(topic).map(move |index| ((name, index), TopicPartition::new(name, index)))
@@ -223,7 +224,7 @@ async fn describe(
                 name: local_name(mirror, name),
                 topic_id: TopicId::new(unique)?,
                 partitions: None,
-                replication_factor: None,
+                replication_factor: target.replication_factor(),
                 assignments: BTreeMap::new(),
                 configs,
                 seed: unique.as_u64_pair().0,

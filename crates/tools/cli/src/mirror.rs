@@ -81,8 +81,12 @@ enum MirrorCommand {
         topics: Option<String>,
         /// From now on, copy all ACLs, quotas and users. A copied prefixed or wildcard ACL then
         /// also grants access to a topic whose own ACL was deleted on this cluster
-        #[arg(long)]
+        #[arg(long, conflicts_with = "skip_access")]
         all_access: bool,
+        /// From now on, copy no ACLs, quotas or users, and accept that the source's ACLs do not
+        /// protect the copy. Those that were already copied are kept
+        #[arg(long)]
+        skip_access: bool,
     },
     /// Show the state, lag and problems of mirrors
     Status(status::StatusArguments),
@@ -146,6 +150,10 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
                 .with_skip_access(selection.skip_access);
             configure(common, &options, request, "created").await?;
             let name = options.name;
+            match status::first_notices(common, &name).await {
+                Some(notices) => eprint!("{}", lines("notice", &notices)),
+                None => eprintln!("`ottla mirror status {name}` will list what is not copied"),
+            }
             eprintln!("`ottla mirror status {name} --wait` waits until it has caught up");
             Ok(())
         }
@@ -153,18 +161,21 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
             options,
             topics: None,
             all_access: false,
+            skip_access: false,
         } if options.source.is_empty() && options.throttle.is_none() => {
             let hint = "use --source, --source-config, --source-controllers, --topics, \
-                        --all-access or --throttle";
+                        --all-access, --skip-access or --throttle";
             Err(Failure::usage("nothing to change").hint(hint))
         }
         MirrorCommand::Alter {
             options,
             topics,
             all_access,
+            skip_access,
         } => {
             let request = request(&options.name, MirrorAction::Alter)
                 .with_all_access(all_access)
+                .with_skip_access(skip_access)
                 .with_topics(topics.map(Into::into));
             configure(common, &options, request, "altered").await
         }
@@ -233,7 +244,10 @@ async fn configure(
         .with_properties(properties)
         .with_throttle_bytes(options.throttle.unwrap_or(-1));
     let mut common = common.clone();
-    let is_inspected = !options.source.is_empty() || request.topics.is_some() || request.all_access;
+    let is_inspected = !options.source.is_empty()
+        || request.topics.is_some()
+        || request.all_access
+        || request.skip_access;
     if is_inspected {
         common.connection.timeout += INSPECTION_TIMEOUT;
     }

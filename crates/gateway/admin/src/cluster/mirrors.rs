@@ -119,6 +119,15 @@ async fn changed_options(
         options.skips_access = false;
         options.limits_access = false;
     }
+    if request.skip_access && !request.all_access && !options.skips_access {
+        // An older broker would remove the ACLs, quotas and users that the mirror has copied.
+        if cx.image().level() < Level::V5 {
+            let reason = "below level 5 of ottla.version, only a new mirror takes --skip-access";
+            return reject(ErrorCode::InvalidRequest, reason);
+        }
+        options.skips_access = true;
+        options.limits_access = false;
+    }
     if options.limits_access && !options.controllers.is_empty() {
         let reason = "users can log in to the whole cluster: to copy them, add --all-access";
         return reject(ErrorCode::InvalidRequest, reason);

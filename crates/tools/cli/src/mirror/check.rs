@@ -18,7 +18,7 @@ use crate::{
 
 const EXAMPLES: &str = "\
 This needs no Ottla cluster, and changes nothing on the source. The exit code is 1 if a mirror of this
-source would not work.
+source would not work. Settings are compared with the defaults of an unconfigured cluster.
 
 Examples:
   ottla mirror check --source kafka-1:9092

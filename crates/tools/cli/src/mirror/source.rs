@@ -46,7 +46,8 @@ pub(super) struct Selection {
     /// administrators can then grant any right on this cluster
     #[arg(long, conflicts_with = "skip_access")]
     pub(super) all_access: bool,
-    /// Copy no ACLs
+    /// Copy no ACLs, and accept that the source's ACLs do not protect the copy. Without this, a
+    /// mirror is refused if this cluster would not enforce them
     #[arg(long)]
     pub(super) skip_access: bool,
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::Args;
 use ottla_client::{AdminError, DescribedMirror, MirrorStage, RequestError};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::lines;
 use crate::{
-    arguments::Format,
+    arguments::{Common, Format},
     failure::{Exit, Failure, Outcome},
     items::or_dash,
     output::{Columns, print, print_json},
@@ -30,6 +30,9 @@ Examples:
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a broker's metadata may lack a change that another broker has confirmed.
 pub(super) const METADATA_DELAY: Duration = Duration::from_secs(3);
+/// How long `ottla mirror create` waits for the new mirror's first status, and how often it asks.
+const FIRST_STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+const FIRST_STATUS_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -69,6 +72,27 @@ pub(super) async fn find(session: &Session, name: &str) -> Outcome<DescribedMirr
         .into_iter()
         .find(|mirror| mirror.name.as_str() == name);
     found.ok_or_else(|| missing(Some(name)))
+}
+
+/// Waits until a new mirror has read its source's settings, and returns its notices of what it does
+/// not copy. Returns `None` if that takes too long, or the status cannot be read.
+pub(super) async fn first_notices(common: &Common, name: &str) -> Option<Vec<String>> {
+    let poll = async {
+        let session = Session::open(common).await.ok()?;
+        loop {
+            let mirrors = session.admin.describe_mirrors().await.ok()?;
+            let found = mirrors.iter().find(|mirror| mirror.name.as_str() == name);
+            if let Some(mirror) = found.filter(|mirror| !mirror.unchecked) {
+                // A round that has failed may have ended before it read the settings.
+                let has_failed = !mirror.problems.is_empty() || mirror.waiting_for.is_some();
+                if !has_failed || !mirror.notices.is_empty() {
+                    return Some(texts(&mirror.notices));
+                }
+            }
+            sleep(FIRST_STATUS_INTERVAL).await;
+        }
+    };
+    timeout(FIRST_STATUS_TIMEOUT, poll).await.ok().flatten()
 }
 
 fn missing(name: Option<&str>) -> Failure {

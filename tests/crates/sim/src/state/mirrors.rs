@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use ottla_broker::{BrokerHandle, Isolation, OffsetQuery};
 use ottla_client::{
-    Acl, AdminError, ConfigEntry, ConfigResource, ErrorCode, FetchLimits, FetchedLog,
+    Acl, AdminError, BrokerError, ConfigEntry, ConfigResource, ErrorCode, FetchLimits, FetchedLog,
     IsolationLevel, ListedOffset, LogPosition, Metadata, Node, OffsetSpec, Partition, QuotaEntity,
     Topic, TopicPartition,
 };
@@ -225,7 +225,10 @@ impl SourceClient for Client {
     }
 
     async fn acls(&self) -> Result<Vec<Acl>, AdminError> {
-        Ok(Vec::new())
+        Err(AdminError::Rejected(BrokerError {
+            code: ErrorCode::SecurityDisabled,
+            message: None,
+        }))
     }
 
     async fn quotas(&self) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, AdminError> {
