@@ -136,6 +136,14 @@ groups:
           summary: "{{ $labels.instance }} has a problem with the bucket, the backup or a restore."
           runbook: docs/operations/monitoring.md#ottlabucketunusable
 
+      - alert: OttlaRetentionHeld
+        expr: max by (kafka_cluster) (ottla_broker_retention_held) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention and compaction are on hold, so the disks fill up."
+          runbook: docs/operations/runbook.md#ottlaretentionheld
+
       - alert: OttlaBackupStale
         expr: min by (kafka_cluster) (ottla_backup_age_seconds) > 600
         for: 5m

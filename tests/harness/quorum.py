@@ -12,6 +12,8 @@ from harness.requests import only_partition
 
 _TOPIC = "__cluster_metadata"
 
+RELEASE = "config set brokers ottla.restore.retention.hold=false"
+
 
 def voters(address: Address) -> dict[int, uuid.UUID]:
     """Returns the directory id of each voter as reported by the node at `address`, or an empty dict on an error."""
@@ -33,3 +35,8 @@ def recover(cluster: OttlaProcesses, node: int, *options: str, code: int = 0) ->
     """Runs `ottla quorum recover` on a node's files, asserts its exit code and returns its output."""
     config = cluster.config_path(node)
     return Cli(cluster.binary).run("quorum recover --config", config, *options, code=code).all
+
+
+def release_retention(cluster: OttlaProcesses) -> None:
+    """Ends the hold of retention and compaction that follows a recovery, a clone or a restore."""
+    cluster.cli.run(RELEASE)

@@ -2,18 +2,22 @@
 
 import shutil
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Consumer, Producer
 
-from harness import tagged
+from harness import tagged, topics
 from harness.bucket.mirror import Mirror
 from harness.bucket.rig import BACKUP, Rig, Site
 from harness.bucket.topic import TIERED, Topic
 from harness.cli import Cli
+from harness.clients import librdkafka
 from harness.ottla import OttlaProcesses
+from harness.quorum import release_retention
 from harness.stores import Directory
+from harness.waiting import until
 
 NO_BUCKET = {"ottla.remote.storage.url": None}
 CLONE_ID = {"cluster.id": "staging"}
@@ -50,6 +54,8 @@ def test_a_clone_runs_beside_its_original_with_an_identity_of_its_own(rig: Rig) 
     assert "already belong" in clone(copy, 1, "--execute", code=1)
 
     copy.start()
+    assert "the cluster is a clone" in copy.cli.run("cluster health", code=1).out
+    release_retention(copy)
     copy.cli.run("cluster health --wait 30s")
     assert copy.cli.run("cluster id").out.strip() == "staging" != original.cli.run("cluster id").out.strip()
     for cluster, tag in ((copy, "clone"), (original, "original")):
@@ -66,6 +72,8 @@ def test_a_clone_can_be_cloned_after_its_first_start(rig: Rig) -> None:
         for node in cluster.node_ids:
             clone(cluster, node, "--override", f"cluster.id={name}", "--execute")
         cluster.start()
+        assert "on hold" in cluster.cli.run("cluster health", code=1).out
+        release_retention(cluster)
         cluster.cli.run("cluster health --wait 30s")
 
 
@@ -125,3 +133,71 @@ def test_a_clone_only_reads_the_bucket_and_pauses_the_mirrors(rig: Rig) -> None:
     assert "bucket" not in site.health()
     copy.stop(1)
     assert rig.store.digests() == objects
+
+
+def consume(cluster: OttlaProcesses, group: str, last: bytes) -> list[bytes]:
+    """Reads the committed records of `orders` in a group, up to the value `last`, and commits that position."""
+    settings = {"group.id": group, "auto.offset.reset": "earliest", "isolation.level": "read_committed"}
+    values: list[bytes] = []
+    with closing(Consumer(librdkafka.client_config(cluster.bootstrap) | settings)) as consumer:
+        consumer.subscribe(["orders"])
+
+        def has_last() -> bool:
+            values.extend(message.value() for message in consumer.consume(100, 0.1) if not message.error())
+            return last in values
+
+        until(f"{last} in group {group}", 30, has_last, poll_s=0)
+        consumer.commit(asynchronous=False)
+    return values
+
+
+@pytest.mark.full
+def test_a_clone_ends_the_transactions_and_lowers_the_offsets_that_its_logs_disagree_on(rig: Rig) -> None:
+    settings = NO_BUCKET | {"group.initial.rebalance.delay.ms": "0"}
+    original, copy = rig.start(settings).cluster, rig.define(settings | CLONE_ID)
+    original.cli.run("topic create orders --replicas 3,2 --config min.insync.replicas=1")
+
+    def begin(transactional_id: str) -> Producer:
+        own = {"transactional.id": transactional_id, "transaction.timeout.ms": 600_000}
+        producer = librdkafka.idempotent(original.bootstrap, own)
+        producer.init_transactions(30)
+        producer.begin_transaction()
+        return producer
+
+    def write(producer: Producer, *values: bytes) -> None:
+        librdkafka.send(producer, "orders", [dict(value=value) for value in values])
+
+    def copy_node(node: int) -> None:
+        original.stop(node)
+        shutil.copytree(original.data_dir(node), copy.data_dir(node))
+        original.restart(node)
+        original.cli.run("cluster health --wait 30s")
+
+    forgotten, known = begin("forgotten"), begin("known")
+    write(forgotten, b"committed")
+    forgotten.commit_transaction(30)
+    consume(original, "billing", b"committed")
+    forgotten.begin_transaction()
+    write(forgotten, b"open in the copy of the log")
+    write(known, b"open everywhere")
+    copy_node(3)
+    copy_node(2)
+    # Only the coordinators on node 1, which has no replica of the topic, learn of what follows.
+    forgotten.commit_transaction(30)
+    write(librdkafka.idempotent(original.bootstrap), *[b"not copied"] * 20)
+    original.cli.run("group reset-offsets billing --topic orders --to-offset 20 --execute")
+    topics.wait_in_sync(original, "__transaction_state")
+    copy_node(1)
+    original.kill(*original.node_ids)
+    for node in copy.node_ids:
+        clone(copy, node, "--execute")
+    copy.start()
+
+    new = [b"new %d" % number for number in range(30)]
+    librdkafka.send(librdkafka.idempotent(copy.bootstrap), "orders", [dict(value=value) for value in new])
+    assert consume(copy, "billing", new[-1]) == new
+    assert consume(copy, "fresh", new[-1]) == [b"committed", *new]
+    copy.kill(*copy.node_ids)
+    copy.start()
+    librdkafka.send(librdkafka.idempotent(copy.bootstrap), "orders", [dict(value=b"last")])
+    assert consume(copy, "billing", b"last") == [b"last"], "an offset that was committed in the clone stays"

@@ -12,7 +12,7 @@ from harness.codes import Code
 from harness.protocol.partition import EARLIEST, batch
 from harness.protocol.producer import Producer
 from harness.protocol.versions import V2
-from harness.quorum import recover
+from harness.quorum import recover, release_retention
 from harness.requests import init_producer
 from harness.store_proxy import Fault, StoreProxy
 
@@ -176,6 +176,7 @@ def test_tiered_records_are_found_again_after_the_metadata_is_restored_from_an_o
     cluster.start()
     until("the history", lambda: topic.offset(EARLIEST) == 0)
     topic.configure(TIERED)
+    release_retention(cluster)
     written += topic.fill(2000)
     topic.settle()
     await_retention(site)

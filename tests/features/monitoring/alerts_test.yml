@@ -27,6 +27,8 @@ tests:
         values: 0+0x60 1+0x60
       - series: ottla_remote_up{kafka_cluster="a"}
         values: 1+0x60 0+0x60
+      - series: ottla_broker_retention_held{kafka_cluster="a"}
+        values: 0+0x60 1+0x60
       - series: ottla_backup_age_seconds{kafka_cluster="a"}
         values: 600+0x60 601+0x60
       - series: ottla_mirror_problems{kafka_cluster="a", mirror="old"}
@@ -76,6 +78,7 @@ tests:
           - {labels: '{alertname="OttlaBalancerBlocked"}', value: 1}
           - {labels: '{alertname="OttlaDamagedReplicas"}', value: 1}
           - {labels: '{alertname="OttlaBucketUnusable"}', value: 1}
+          - {labels: '{alertname="OttlaRetentionHeld"}', value: 1}
           - {labels: '{alertname="OttlaBackupStale"}', value: 1}
           - {labels: '{alertname="OttlaMirrorProblem"}', value: 1}
           - {labels: '{alertname="OttlaMirrorLagging"}', value: 1}

@@ -389,6 +389,7 @@ fn groups_records() -> Vec<Seed> {
         commit_timestamp: WallClockMs(5),
         expire_timestamp: None,
         is_mirrored: false,
+        clone_epoch: Default::default(),
         topic_id: TopicId::new(Uuid::from_u128(9)),
     };
     let offset = |value| OffsetsRecord::Offset {

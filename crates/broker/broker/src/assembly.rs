@@ -26,7 +26,7 @@ use ottla_types::{PartitionId, SubscriptionId};
 use crate::{
     api::BrokerState,
     assembly::{controller_host::new_controller_client, recovery::Recovered},
-    background::{disk_faults, maintenance, moves, probes, scrubber, soft_deleted},
+    background::{disk_faults, maintenance, moves, probes, rollbacks, scrubber, soft_deleted},
     config::{BrokerConfig, settings::Settings},
     disk::{Disk, Disks, Scheduler, cleaner::Cleaner, journal},
     handle::{BrokerHandle, Shared, bypass::Bypass, gauges::Gauges},
@@ -310,7 +310,11 @@ impl Parts {
         for disk in self.disks.iter() {
             let soft_deleted = soft_deleted::run(shared(), Arc::clone(disk));
             tasks.push(Task::vital_until_done("deleted_topics", soft_deleted));
+            let history = rollbacks::save_history(shared(), Arc::clone(disk));
+            tasks.push(Task::vital_until_done("seen_history", history));
         }
+        let report = rollbacks::report(shared());
+        tasks.push(Task::vital_until_done("rollback_report", report));
         let broker = crate::handle::BrokerHandle { shared: shared() };
         tasks.push(Task::vital(
             "stray_expiry",

@@ -8,6 +8,7 @@ pub(crate) mod disk_faults;
 pub(crate) mod maintenance;
 pub(crate) mod moves;
 pub(crate) mod probes;
+pub(crate) mod rollbacks;
 pub(crate) mod scrubber;
 pub(crate) mod soft_deleted;
 pub(crate) mod strays;

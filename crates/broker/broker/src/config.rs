@@ -2,6 +2,7 @@
 
 pub(crate) mod authorizers;
 pub(crate) mod cluster_configs;
+pub(crate) mod retention_hold;
 pub(crate) mod settings;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
@@ -42,6 +43,9 @@ pub struct BrokerConfig {
     pub journal_dir: Option<LogDirConfig>,
     /// Configured directories that cannot be used, and were taken out of `log_dirs`.
     pub unusable_dirs: Vec<PathBuf>,
+    /// The index at which the metadata continued without changes that this broker had seen. Startup
+    /// sets it before any replica gets metadata.
+    pub(crate) fork_index: std::sync::OnceLock<u64>,
     /// A log with more segments than this is not moved to another disk, because its shard is
     /// blocked while the switch reopens them.
     pub moved_segments_max: usize,
@@ -97,6 +101,7 @@ impl BrokerConfig {
             log_dirs: server.log_dirs.iter().map(log_dir).collect(),
             journal_dir: server.journal_dir.as_ref().map(log_dir),
             unusable_dirs: Vec::new(),
+            fork_index: std::sync::OnceLock::new(),
             moved_segments_max: 4_000,
             controllers: Vec::new(),
             connectors: ottla_controller_client::Connectors::default(),

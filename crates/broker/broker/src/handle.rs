@@ -533,6 +533,7 @@ impl BrokerHandle {
             time: self.time(),
             counters: shared.metrics.values(),
             controller_client: shared.controller_client.stats(),
+            holds_retention: self.retention_hold().is_some(),
             offline_partitions: image.offline_partitions(),
             fetch_purgatory_size: shared.registry.purgatory_size.load(Ordering::Relaxed),
             admission_bytes: shared.router.all().iter().map(|m| m.produce_bytes()).sum(),

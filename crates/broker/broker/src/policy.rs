@@ -7,6 +7,7 @@
 //! | a promoted mirror | the copied records end at the consistent cut, and the transactions that are open there are ended |
 //! | a restore (ADR 49) | an importer replaces the log |
 //! | an undeleted topic (ADR 33) | the markers that it has missed are appended |
+//! | metadata that went back in time | nothing is compacted until an operator releases the hold |
 //! | the bucket (ADR 48) | the metadata owns the log start offset, and only uploaded records are deleted early |
 //!
 //! Several can apply at once: a restored cluster can have mirrors, and a promoted topic can be undeleted.
@@ -60,6 +61,7 @@ pub(crate) fn of(facts: &Facts<'_>) -> Policy {
         },
         deletion: Deletion {
             start: source_start,
+            compacts: facts.settings.may_compact,
             ..Deletion::default()
         },
         missed_outage: facts.outage,

@@ -311,6 +311,7 @@ mod tests {
                 commit_timestamp: WallClockMs(1),
                 expire_timestamp: None,
                 is_mirrored: false,
+                clone_epoch: Default::default(),
                 topic_id: TopicId::new(Uuid::from_u128(8)),
             }),
         }

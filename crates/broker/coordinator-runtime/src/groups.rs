@@ -25,6 +25,7 @@ pub use self::{
         AlterShareOffsets, DeleteShareOffsets, DescribeShareOffsets, HighestShareOffsets,
         MirroredShares,
     },
+    topics::ImageTopics,
 };
 pub use ottla_coordinator::{
     Assigned, Assignor, ClassicState, CommitPartition, CommitRequest, CommitTopic, CommittedOffset,

@@ -19,6 +19,7 @@
 mod batch;
 mod call;
 mod checkpoint;
+mod clone;
 mod config;
 pub mod groups;
 mod handle;

@@ -93,6 +93,11 @@ impl<S: StateMachine> Service<S> {
         self.handle.clone()
     }
 
+    /// Runs a task until the service stops.
+    pub(crate) fn spawn(&self, task: Task) {
+        self.tasks.spawn(task);
+    }
+
     /// Fails all outstanding calls, writes the final checkpoints and waits for the task to end.
     /// Call this before stopping the broker.
     pub async fn stop(self) {
@@ -111,7 +116,7 @@ impl<S: StateMachine> Runtime<S> {
             config,
             now,
         )
-        .hold_expiry(move || settings.holds_retention())
+        .hold_expiry(move || settings.retention_hold().is_some())
     }
 }
 

@@ -1,8 +1,8 @@
 //! A committed offset, as it is kept in memory.
 
-use ottla_types::{LeaderEpoch, MonotonicMs, TopicId, WallClockMs};
+use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId, PartitionIndex, TopicId, WallClockMs};
 
-use crate::record::OffsetCommitValue;
+use crate::{Topics, Truncation, record::OffsetCommitValue};
 
 /// A group's position in one partition, as the coordinator keeps it in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub struct CommittedOffset {
     /// `epoch-fencing`).
     pub topic_id: Option<TopicId>,
     pub is_mirrored: bool,
+    /// The partition's [`crate::Topics::clone_epoch`] at the time of the commit.
+    pub clone_epoch: LeaderEpoch,
     /// The monotonic time at which this process applied the commit record.
     pub seen_at: MonotonicMs,
 }
@@ -33,6 +35,7 @@ impl CommittedOffset {
             expire_timestamp: value.expire_timestamp,
             topic_id: value.topic_id,
             is_mirrored: value.is_mirrored,
+            clone_epoch: value.clone_epoch,
             seen_at: now,
         }
     }
@@ -46,6 +49,30 @@ impl CommittedOffset {
             expire_timestamp: self.expire_timestamp,
             topic_id: self.topic_id,
             is_mirrored: self.is_mirrored,
+            clone_epoch: self.clone_epoch,
+        }
+    }
+
+    /// Returns the offset from which the group resumes, or `None` while that is unknown. A clone may have
+    /// an offset from the original without the records before it. The group then resumes where the
+    /// original's records end, or it would skip the clone's own.
+    pub fn resume_offset(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+        topics: &dyn Topics,
+    ) -> Option<i64> {
+        let Some(topic_id) = topics.topic_id(topic) else {
+            return Some(self.offset);
+        };
+        let id = PartitionId {
+            topic_id,
+            partition,
+        };
+        match topics.cloned_since(id, self.clone_epoch) {
+            Truncation::None => Some(self.offset),
+            Truncation::At(end) => Some(self.offset.min(end.get())),
+            Truncation::Unknown => None,
         }
     }
 

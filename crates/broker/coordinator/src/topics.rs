@@ -30,6 +30,15 @@ pub trait Topics {
     ) -> Truncation {
         Truncation::None
     }
+    /// Returns the first leader epoch that a partition has had since it was last cloned, or epoch 0 if it
+    /// never was. A position that is stored with this epoch is not taken for the original's.
+    fn clone_epoch(&self, _id: PartitionId) -> LeaderEpoch {
+        LeaderEpoch::ZERO
+    }
+    /// Returns where a log ended when it was cloned, if that happened in leader epoch `since` or later.
+    fn cloned_since(&self, _id: PartitionId, _since: LeaderEpoch) -> Truncation {
+        Truncation::None
+    }
     /// Returns the offset to which the forced promotion of a mirror is about to truncate a
     /// partition.
     fn pending_truncation(&self, _name: &str, _partition: PartitionIndex) -> Option<Offset> {
@@ -48,6 +57,6 @@ pub enum Truncation {
     /// The log was truncated to this offset, so later offsets may now hold other records.
     At(Offset),
     /// The partition is mirrored, and this broker's metadata does not have the later leader epoch
-    /// yet.
+    /// yet. Or it was cloned, and its log is not final yet.
     Unknown,
 }

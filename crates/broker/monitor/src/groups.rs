@@ -7,7 +7,7 @@ use std::{
 
 use ottla_budget::{Ledger, Tenant};
 use ottla_coordinator::{CommittedGroup, Coordinator, MemberState};
-use ottla_coordinator_runtime::groups::{GroupError, GroupsHandle};
+use ottla_coordinator_runtime::groups::{GroupError, GroupsHandle, ImageTopics};
 use ottla_metadata::Image;
 use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag};
 use ottla_types::{BrokerId, Offset, PartitionId, PartitionIndex, Reported};
@@ -197,7 +197,10 @@ fn partitions(group: &CommittedGroup, image: &Image) -> Vec<PartitionLag> {
         topics.insert(
             name,
             valid
-                .map(|(index, commit)| (*index, commit.offset))
+                .map(|(index, commit)| {
+                    let offset = commit.resume_offset(name, *index, &ImageTopics(image));
+                    (*index, offset.unwrap_or(commit.offset))
+                })
                 .collect(),
         );
     }

@@ -218,6 +218,7 @@ impl Partition {
     /// now.
     pub fn plan_cleaning(&mut self, env: &dyn Env, now: Now) -> Option<CleanPlan> {
         let may_plan = self.settings.log.compaction.is_some()
+            && self.metadata.policy.deletion.compacts
             && self.may_apply_policies()
             && self
                 .cleaning

@@ -82,6 +82,8 @@ impl FirstOffset {
 pub struct Deletion {
     /// Whether `retention.ms` and `retention.bytes` apply.
     pub expires: bool,
+    /// Whether a log whose `cleanup.policy` includes `compact` is compacted.
+    pub compacts: bool,
     /// The leader deletes the records below this offset. Their deletion is already committed elsewhere,
     /// so the high watermark does not limit it.
     pub start: Offset,
@@ -93,6 +95,7 @@ impl Default for Deletion {
     fn default() -> Deletion {
         Deletion {
             expires: true,
+            compacts: true,
             start: Offset::ZERO,
             proposals: None,
         }

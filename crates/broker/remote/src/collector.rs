@@ -45,9 +45,9 @@ pub(crate) async fn run(cx: &Context) {
                 .partitions()
                 .any(|(_, record)| record.restoring().is_some())
         };
-        // Delete nothing while retention is on hold after a restore: some records may exist only in
-        // the restore points after the restored point.
-        let is_held = cx.broker.holds_retention();
+        // Delete nothing while retention is on hold: some records may exist only in objects and
+        // restore points that are newer than the metadata.
+        let is_held = cx.broker.retention_hold().is_some();
         if !cx.is_in_charge(&image) || is_held || is_restoring() {
             collector = Collector::default();
             cx.record_result("deletion", Ok(()));

@@ -25,8 +25,6 @@ use crate::{
 /// [`STALE_GRACE_MS`] for a failover.
 const STALE_INTERVALS: u64 = 3;
 const STALE_GRACE_MS: u64 = 30_000;
-const RETENTION_IS_HELD: &str = "retention has been off since the restore. Once records and the offsets of idle groups may expire, run \
-    `ottla config set brokers ottla.restore.retention.hold=false`";
 const READ_ONLY_RESTORE_MAKES_NO_BACKUP: &str = "backup: a read-only restore or a clone makes none. Unset ottla.backup.interval.ms, \
     or restore on empty disks with ottla.restore.mode=takeover";
 
@@ -177,10 +175,6 @@ impl Remote {
                     age_ms / 1_000
                 ));
             }
-        }
-        // Held retention is no problem for a read-only restore, which is temporary.
-        if !is_read_only_restore && cx.broker.holds_retention() {
-            status.problems.push(RETENTION_IS_HELD.to_owned());
         }
         if status.problems.is_empty() && owner_epoch.is_none() && !is_read_only_restore {
             status

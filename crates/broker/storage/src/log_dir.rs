@@ -39,6 +39,7 @@ mod registration;
 mod removals;
 mod reservations;
 mod salvage;
+mod seen_history;
 mod set_aside;
 mod tails;
 mod unwritten;
@@ -79,6 +80,8 @@ pub struct OpenedDir {
     /// The broker epoch of the last recorded registration, available after a crash too (guarantee
     /// `stale-disks-detected`).
     pub recorded_broker_epoch: Option<BrokerEpoch>,
+    /// What [`LogDir::record_seen_history`] last wrote.
+    pub seen_history: Option<Vec<u8>>,
     /// Whether the directory had never been used by a broker.
     pub new_directory: bool,
     /// Whether the machine may have rebooted since the last run, so unsynced writes may be lost.
@@ -165,6 +168,7 @@ impl LogDir {
             clean_shutdown: marker.is_some(),
             previous_broker_epoch: marker.flatten(),
             recorded_broker_epoch: registration::read(&state)?,
+            seen_history: seen_history::read(&state)?,
             new_directory,
             boot_id_changed,
         };

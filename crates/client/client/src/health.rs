@@ -74,6 +74,8 @@ pub struct Health {
     /// The brokers that truncated records which may have been acknowledged, and keep those records
     /// as a stray of kind [`ottla_types::StrayKind::PossibleLoss`].
     pub possible_losses: Vec<BrokerId>,
+    /// Set while brokers delete no records by retention or compaction.
+    pub retention_hold: Option<RetentionHold>,
     /// Notes for the operator that do not make the cluster unhealthy, as lowercase clauses.
     pub notices: Vec<String>,
     /// The controllers; empty if the quorum could not be described.
@@ -93,6 +95,29 @@ pub struct Degradation {
     pub kind: DegradationKind,
     /// What was measured, as a lowercase clause that names the disk or the link.
     pub evidence: String,
+}
+
+/// Retention and compaction are on hold, because the metadata went back in time and its configs may be
+/// outdated. The disks fill up until an operator releases the hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RetentionHold {
+    /// What happened to the metadata, as a lowercase clause.
+    pub reason: String,
+    /// The free space of each broker's fullest disk, if it is known.
+    pub free_bytes: BTreeMap<BrokerId, u64>,
+}
+
+impl RetentionHold {
+    fn evidence(&self) -> String {
+        let free = self.free_bytes.iter();
+        let free = free.map(|(id, bytes)| format!("{} MiB on broker {id}", bytes >> 20));
+        let free = Some(Vec::from_iter(free).join(", ")).filter(|free| !free.is_empty());
+        format!(
+            "{}, so first check retention.* and cleanup.policy of the topics. Free space: {}",
+            self.reason,
+            free.as_deref().unwrap_or("unknown")
+        )
+    }
 }
 
 /// The condition of a broker or a controller, from worst to best.
@@ -258,6 +283,8 @@ pub enum Problem {
     Mirror,
     /// These brokers are in [`Health::possible_losses`].
     PossibleLoss(Vec<BrokerId>),
+    /// [`Health::retention_hold`] is set.
+    RetentionHeld(RetentionHold),
     /// An entry of [`Health::unchecked`].
     Unchecked(String),
     /// Without the node, too few voters would be up to date.
@@ -313,6 +340,7 @@ impl Health {
         if !self.possible_losses.is_empty() {
             problems.push(Problem::PossibleLoss(self.possible_losses.clone()));
         }
+        problems.extend(self.retention_hold.clone().map(Problem::RetentionHeld));
         if !self.bucket_problems.is_empty() {
             problems.push(Problem::Bucket(
                 self.bucket_problems.keys().copied().collect(),
@@ -551,6 +579,7 @@ impl Problem {
             | Problem::NoAuthorizer(_)
             | Problem::Mirror
             | Problem::PossibleLoss(_)
+            | Problem::RetentionHeld(_)
             | Problem::Unchecked(_)
             | Problem::WouldLoseQuorum { .. } => &[],
         }
@@ -561,6 +590,7 @@ impl Problem {
     pub fn evidence(&self) -> Option<String> {
         match self {
             Problem::Degraded(degradation) => Some(degradation.evidence.clone()),
+            Problem::RetentionHeld(hold) => Some(hold.evidence()),
             Problem::Silent(links) => {
                 let waiting_ms = links.iter().map(|link| link.waiting_ms).max()?;
                 Some(format!("a ping has waited for {waiting_ms} ms"))
@@ -618,6 +648,10 @@ impl fmt::Display for Problem {
                 f,
                 "{} truncated records that may have been acknowledged (see `ottla stray list`)",
                 nodes("broker", ids)
+            ),
+            Problem::RetentionHeld(_) => f.write_str(
+                "retention and compaction are on hold until you run \
+                 `ottla config set brokers ottla.restore.retention.hold=false`",
             ),
             Problem::Login(clause) => f.write_str(clause),
             Problem::NoAuthorizer(ids) => write!(

@@ -60,7 +60,7 @@ pub use error::RequestError;
 pub use group::{CommittedOffset, GroupError, GroupOffsets};
 pub use health::{
     Degradation, Health, Link, LinkKind, NodeStatus, PartitionHealth, PartitionStatus, Problem,
-    UncheckedLogin,
+    RetentionHold, UncheckedLogin,
 };
 pub use leaders::PartitionError;
 pub use metadata::{Metadata, Node, Partition, Topic, TopicPartition};

@@ -12,6 +12,7 @@ mod access;
 mod alter_partition;
 mod balance;
 mod brokers;
+mod clones;
 mod cluster;
 mod comparisons;
 mod configs;
@@ -33,6 +34,7 @@ mod quorum;
 mod reassignments;
 mod remote;
 mod replica_reports;
+mod rollbacks;
 mod scram;
 mod soft_deleted_topics;
 mod stale_leaders;
@@ -258,6 +260,8 @@ impl<'a> MetadataDelta<'a> {
             Command::Quorum(command) => self.change_quorum(index, command),
             Command::Remote(command) => self.change_remote(command, live),
             Command::Mirror(command) => self.change_mirror(index, command, live),
+            Command::ReportRollback { fork_index } => self.report_rollback(index, *fork_index),
+            Command::ReportClone(report) => self.report_clone(report),
             Command::CreateAcls(acls) => self.create_acls(acls),
             Command::DeleteAcls(filters) => self.delete_acls(filters),
             Command::AlterQuotas(alterations) => self.alter_quotas(alterations),

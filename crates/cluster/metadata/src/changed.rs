@@ -49,6 +49,9 @@ impl Changed {
                 | Record::MirrorCut(..)
                 | Record::MirroredTopic(_, None)
                 | Record::Restored(_)
+                | Record::Rollback(_)
+                | Record::Cloned(_)
+                | Record::CloneCuts(..)
                 | Record::Bucket(_)
                 | Record::Quorum(_)
                 | Record::Topic { .. }

@@ -213,6 +213,13 @@ pub enum Command {
     Balance(BalanceCommand),
     Remote(RemoteCommand),
     Mirror(MirrorCommand),
+    /// Reports that the metadata lacks changes which a broker has seen, so that retention and
+    /// compaction are put on hold (guarantee `no-unrequested-deletion`).
+    ReportRollback {
+        /// The index at which the metadata continued without those changes.
+        fork_index: u64,
+    },
+    ReportClone(crate::CloneReport),
     /// Creates ACLs. Each succeeds or fails independently.
     CreateAcls(Vec<Acl>),
     /// Deletes the ACLs that any of the filters selects.
@@ -265,6 +272,8 @@ impl Command {
                 | Command::DeclareInternalTopics(..)
                 | Command::AlterConfigs { .. }
                 | Command::AdvanceCounters { .. }
+                | Command::ReportRollback { .. }
+                | Command::ReportClone(_)
                 | Command::AlterScram { .. }
                 | Command::AllocateProducerIds { .. }
         )

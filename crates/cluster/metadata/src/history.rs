@@ -56,6 +56,20 @@ impl History {
         position.changed_index <= self.0[at].changed_index && position.index <= last
     }
 
+    /// Returns the index of the first activation after this history parted from `seen`, or `None` if
+    /// it has every change of `seen`.
+    pub(crate) fn fork_from(&self, seen: &History) -> Option<u64> {
+        let position = seen.position(seen.0.last()?.changed_index)?;
+        if self.contains(position, u64::MAX) {
+            return None;
+        }
+        let is_seen = |own: &Activation| seen.0.iter().any(|theirs| theirs.id == own.id);
+        let shared = self.0.iter().rposition(is_seen);
+        // Without a shared activation the fork is unknown. Assume the latest that is possible.
+        let next = shared.and_then(|at| self.0.get(at + 1));
+        Some(next.or(self.0.last())?.first_index)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -84,6 +84,13 @@ pub struct Image {
     pub remote_logs: RemoteLogs,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<Restored>,
+    /// See [`Image::last_rollback`], which also covers a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<crate::Rollback>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cloned: Option<Arc<crate::Cloned>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub clone_cuts: Arc<BTreeMap<PartitionId, Vec<crate::CloneCut>>>,
     /// The id of this cluster's ownership record in its bucket. A broker whose bucket has another
     /// id writes nothing to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -180,6 +187,7 @@ impl Image {
                 if self.remote_logs.contains_key(topic_id) {
                     Arc::make_mut(&mut self.remote_logs).remove(topic_id);
                 }
+                self.remove_clone_cuts(*topic_id);
             }
             Record::Partition { id, state } => {
                 if let Some(topic) = self.topics.get_mut(&id.topic_id) {
@@ -192,6 +200,11 @@ impl Image {
                 Arc::make_mut(topic.or_default()).insert(id.partition, *log);
             }
             Record::Restored(restored) => self.restored = Some(*restored),
+            Record::Rollback(rollback) => self.rollback = Some(*rollback),
+            Record::Cloned(cloned) => self.cloned = Some(Arc::new(cloned.clone())),
+            Record::CloneCuts(id, cuts) => {
+                Arc::make_mut(&mut self.clone_cuts).insert(*id, cuts.clone());
+            }
             Record::Bucket(ownership_id) => self.bucket = Some(*ownership_id),
             Record::Mirror(name, Some(mirror)) => {
                 Arc::make_mut(&mut self.mirrors).insert(name.clone(), Arc::from(mirror.clone()));
@@ -274,6 +287,16 @@ impl Image {
             if self.configs.contains_key(&resource) {
                 Arc::make_mut(&mut self.configs).remove(&resource);
             }
+        }
+    }
+
+    fn remove_clone_cuts(&mut self, topic_id: TopicId) {
+        let id = |index| PartitionId {
+            topic_id,
+            partition: PartitionIndex(index),
+        };
+        while let Some((&next, _)) = self.clone_cuts.range(id(0)..=id(i32::MAX)).next() {
+            Arc::make_mut(&mut self.clone_cuts).remove(&next);
         }
     }
 

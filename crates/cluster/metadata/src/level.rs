@@ -81,6 +81,7 @@ impl Command {
             Command::Balance(..) | Command::Remote(..) | Command::Mirror(..) => Level::V2,
             Command::ReportReplicas { .. } | Command::CompareLogs { .. } => Level::V2,
             Command::SetDemotions { .. } => Level::V2,
+            Command::ReportRollback { .. } | Command::ReportClone(..) => Level::V5,
             Command::ReportLogs { logs, .. }
                 if logs
                     .iter()
@@ -164,6 +165,7 @@ impl Record {
             {
                 Level::V3
             }
+            Record::Rollback(..) | Record::Cloned(..) | Record::CloneCuts(..) => Level::V5,
             Record::Decommissioned { .. }
             | Record::RemoteLog { .. }
             | Record::Mirror(..)

@@ -18,6 +18,7 @@ mod broker;
 mod catch_up;
 mod changed;
 pub mod clock;
+mod cloned;
 pub mod codec;
 mod command;
 mod config_resource;
@@ -39,6 +40,7 @@ mod queries;
 mod quorum;
 mod record;
 mod remote;
+mod rollback;
 mod scram;
 pub mod sessions;
 mod settings;
@@ -54,6 +56,7 @@ pub use apply::{Applied, ClusterState, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_B
 pub use broker::{BrokerRecord, DirectoryEpoch, Endpoint, Registration, SecurityProtocol};
 pub use catch_up::{Backlog, CatchUp};
 pub use changed::Changed;
+pub use cloned::{CloneCut, CloneReport, Cloned};
 pub use codec::{COMMAND_BYTES_MAX, CodecError};
 pub use command::{
     AlterConfigOp, AlterPartition, BalanceCommand, Command, ConfigAlteration, CreatePartitions,
@@ -83,6 +86,7 @@ pub use partition::{
 pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
 pub use record::{InternalTopic, QuotaAlteration, Record, SoftDeletedTopic};
 pub use remote::{ObjectId, PointId, RemoteLog, RestoreSource, Restored};
+pub use rollback::{Rollback, RollbackCause, SeenHistory};
 pub use scram::ScramChange;
 pub use soft_deleted::{DeleteDelay, Deletion, IntactLogs, MissedMarker};
 pub use tombstones::Tombstones;

@@ -200,6 +200,10 @@ impl Image {
                 .map(|(id, log)| Record::RemoteLog { id, log }),
         );
         records.extend(self.restored.map(Record::Restored));
+        records.extend(self.rollback.map(Record::Rollback));
+        records.extend(self.cloned.as_deref().cloned().map(Record::Cloned));
+        let clone_cuts = self.clone_cuts.iter();
+        records.extend(clone_cuts.map(|(id, cuts)| Record::CloneCuts(*id, cuts.clone())));
         records.extend(self.bucket.map(Record::Bucket));
         for (name, mirror) in self.mirrors.iter() {
             let mirror = Box::new(mirror.as_ref().clone());

@@ -64,6 +64,10 @@ pub enum Record {
         log: crate::RemoteLog,
     },
     Restored(crate::Restored),
+    Rollback(crate::Rollback),
+    Cloned(crate::Cloned),
+    /// All cuts of one partition of a clone, oldest first.
+    CloneCuts(PartitionId, Vec<crate::CloneCut>),
     /// The id of this cluster's ownership record in the bucket that the brokers use.
     Bucket(uuid::Uuid),
     /// The new state of the mirror with this name; `None` removes the mirror and its consistent

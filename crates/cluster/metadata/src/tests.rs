@@ -21,6 +21,7 @@ mod reassignments;
 mod remote;
 mod replicas;
 mod restores;
+mod rollbacks;
 mod several_disks;
 mod stale;
 mod steps;

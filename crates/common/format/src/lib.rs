@@ -21,7 +21,7 @@ pub const LEVEL_FILE: &str = "ottla-level";
 
 /// The highest feature level of any [`Format`]. This binary cannot read a file of a higher level,
 /// even if it advertises one with `ottla.unstable.levels.enable`.
-pub const FORMAT_LEVEL_MAX: Level = Level::V4;
+pub const FORMAT_LEVEL_MAX: Level = Level::V5;
 
 pub const BOOT: Format = Format::new(b"BOOT", Level::V1);
 pub const BUCKET_INDEX: Format = Format::new(b"BIDX", Level::V2);
@@ -45,6 +45,7 @@ pub const RECENT_HIGH_WATERMARKS: Format = Format::new(b"HWMS", Level::V3);
 pub const RECENT_HIGH_WATERMARKS_V4: Format = Format::new(b"HWM4", Level::V4);
 pub const RECOVERY_FLOOR: Format = Format::new(b"FLOR", Level::V1);
 pub const REGISTRATION: Format = Format::new(b"REGN", Level::V1);
+pub const SEEN_HISTORY: Format = Format::new(b"HIST", Level::V5);
 pub const SEGMENT_LIST: Format = Format::new(b"SEGS", Level::V4);
 pub const STORE_SEQUENCE: Format = Format::new(b"SEQN", Level::V1);
 pub const STRAY: Format = Format::new(b"STRY", Level::V1);

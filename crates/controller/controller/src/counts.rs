@@ -67,6 +67,9 @@ impl PartitionCounts {
             | Record::MirrorCut(..)
             | Record::MirroredTopic(..)
             | Record::Restored(_)
+            | Record::Rollback(_)
+            | Record::Cloned(_)
+            | Record::CloneCuts(..)
             | Record::Bucket(_)
             | Record::ProducerIds { .. }
             | Record::Feature { .. } => {}

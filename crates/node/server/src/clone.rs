@@ -20,7 +20,7 @@ use crate::{
     exit::ExitReason,
     members::{Members, store_directory},
     preflight::is_locked,
-    recover::{failed, say},
+    recover::{failed, retention_notice, say},
     run::{load, read_sources},
     wiring,
 };
@@ -94,12 +94,19 @@ pub fn clone_node(
         );
         return Ok(());
     }
+    let retention = match &change {
+        StoreChange::Recover(survivor) => Some(retention_notice(survivor)),
+        StoreChange::Nothing | StoreChange::SetAside => None,
+    };
     change_store(&config, cluster_id, change)?;
     for dir in &directories {
         DirOwner::replace_cluster_id(Arc::new(OsFiles), &dir.path, cluster_id)
             .map_err(|error| failed(with_causes(&error)))?;
     }
     say(NEXT_STEPS);
+    if let Some(notice) = retention {
+        say(notice);
+    }
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::{io::Write as _, path::PathBuf, sync::Arc};
 
 use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_controller::Survivor;
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level};
 
 use crate::{
     exit::ExitReason,
@@ -56,9 +56,10 @@ pub fn recover_quorum(
             survivor.objections.join("\n  ")
         )));
     } else if execute {
+        let retention = retention_notice(&survivor);
         let copy = survivor.recover().map_err(failed)?;
         say(&format!(
-            "Node {id} is now the only voter. Its former store is in {}.\n{NEXT_STEPS}",
+            "Node {id} is now the only voter. Its former store is in {}.\n{NEXT_STEPS}\n{retention}",
             copy.display()
         ));
     } else {
@@ -112,6 +113,17 @@ fn summary(survivor: &Survivor) -> String {
     let others = survivor.others.iter();
     let others = others.map(|(id, state)| format!("controller {id:<6}{state}\n"));
     rows.chain(others).collect()
+}
+
+/// Says whether the survivor's configs, which may be outdated, will delete records.
+pub(crate) fn retention_notice(survivor: &Survivor) -> &'static str {
+    if survivor.image().level() >= Level::V5 {
+        "Retention and compaction are on hold. Check the topics' configs, and then run\n\
+         `ottla config set brokers ottla.restore.retention.hold=false`."
+    } else {
+        "Below ottla.version 5, retention and compaction apply at once. If the topics' configs may be\n\
+         outdated, start the brokers with a large log.retention.check.interval.ms and log.cleaner.threads=0."
+    }
 }
 
 /// Prints a line. A closed output must not interrupt the recovery.

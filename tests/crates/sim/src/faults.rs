@@ -10,7 +10,7 @@ mod journal_volume;
 mod loss;
 mod mistakes;
 mod passing;
-mod quorum;
+pub(crate) mod quorum;
 mod restore;
 mod rewind;
 mod sickness;

@@ -131,6 +131,7 @@ impl Parts {
         };
         controller_client.reregister_with_damage(&recovered.damaged);
         let image = self.current_image().await;
+        crate::background::rollbacks::detect(&self.shared, &self.disks, &image);
         self.report_unopened_logs(&image, &mut recovered);
         self.report_missing_logs(&image, &recovered.found);
         controller_client.open_feed();

@@ -21,6 +21,7 @@ use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex, TopicId};
 
 use crate::{
     api::BrokerState,
+    config::retention_hold,
     disk::{Class, Disk, with_slack},
     handle::{BrokerHandle, Shared},
 };
@@ -54,7 +55,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
         if handle.state() != BrokerState::Running {
             continue;
         }
-        let local = local_logs(&disk.log_dir);
+        let mut local = local_logs(&disk.log_dir);
         // Load the image second, so that it includes the deletion of every listed log.
         let image = handle.image();
         let now = shared.clock.now();
@@ -85,6 +86,13 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
             }
             image.soft_deleted(*deletion).is_some()
         });
+        // Metadata from before a rollback may lack the undelete of a topic that it shows as deleted.
+        let hold = retention_hold::of(&shared.config, &image);
+        let is_held = |deletion: Deletion| hold.is_some_and(|hold| deletion.index < hold.index);
+        local.retain(|id, _| {
+            let topic = image.soft_deleted_topics.get(id);
+            !topic.is_some_and(|topic| is_held(topic.deletion))
+        });
         let mut due = Vec::new();
         for (topic_id, topic) in &image.soft_deleted_topics {
             let seen = first_seen.entry(topic.deletion);
@@ -97,6 +105,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
             if topic
                 .delay
                 .has_passed(limit_ms, now.ms_since(since), earliest)
+                && !is_held(topic.deletion)
             {
                 due.push(topic.deletion);
             }

@@ -19,7 +19,7 @@ use ottla_records::{Codec, Compression, ProduceRules, TimestampType};
 use ottla_storage::{CompactionConfig, LogConfig};
 use ottla_types::{FlushMode, WallClockMs};
 
-use crate::config::{BrokerConfig, cluster_configs::ClusterConfigs};
+use crate::config::{BrokerConfig, cluster_configs::ClusterConfigs, retention_hold};
 
 type Configs = BTreeMap<String, String>;
 type Lazy = Arc<OnceLock<Arc<TopicSettings>>>;
@@ -31,9 +31,10 @@ pub struct TopicSettings {
     /// The settings that the storage layer needs.
     pub log: LogConfig,
     pub(crate) for_replicas: Arc<LogSettings>,
-    /// Whether retention is suspended, because the cluster was restored and no operator has
-    /// re-enabled retention yet.
-    pub(crate) is_retention_held: bool,
+    /// Whether retention is on hold; see [`crate::BrokerHandle::retention_hold`].
+    is_retention_held: bool,
+    /// Whether the topic is compacted if its `cleanup.policy` says so.
+    pub may_compact: bool,
     /// Whether this broker may write to a bucket.
     pub(crate) has_bucket: bool,
     /// Whether leaders upload the records, for tiering or for the backup.
@@ -54,7 +55,7 @@ impl TopicSettings {
         if let Some(tune) = &broker.tune_log {
             tune(topic, overrides.as_deref(), &mut log);
         }
-        let is_retention_held = image.restored.is_some() && server.holds_retention(own, cluster);
+        let is_retention_held = retention_hold::of(broker, image).is_some();
         log.cleanup_delete &= !is_retention_held || active(Mutant::RetentionNotHeld);
         let remote = server
             .remote
@@ -67,6 +68,9 @@ impl TopicSettings {
             && !image.internal_topics.contains_key(topic);
         TopicSettings {
             is_retention_held,
+            // Internal topics are compacted even during a hold: their readers need only the latest
+            // values, and must load the whole log.
+            may_compact: !is_retention_held || image.internal_topics.contains_key(topic),
             has_bucket: remote.is_some(),
             is_uploaded: is_tiered
                 || remote.is_some_and(|remote| remote.backup_interval_ms.is_some()),
@@ -84,7 +88,8 @@ impl TopicSettings {
     /// off with `remote.log.delete.on.disable=true`.
     pub fn drops_history(&self, log: &RemoteLog) -> bool {
         let topic = &self.config;
-        log.is_tiered && !topic.remote_storage_enable && topic.remote_log_delete_on_disable
+        let is_disabled = !topic.remote_storage_enable && topic.remote_log_delete_on_disable;
+        log.is_tiered && is_disabled && !self.is_retention_held
     }
 
     /// Returns the checks for a batch that a client produces at `now`.
@@ -228,7 +233,10 @@ impl Settings {
 /// Returns the topics whose configs differ between two images, or `None` if any topic may be
 /// affected. It must compare everything that [`TopicSettings::resolve`] reads from an image.
 fn changed_topics<'a>(a: &'a Image, b: &'a Image) -> Option<Vec<&'a str>> {
-    if (a.restored, &a.internal_topics) != (b.restored, &b.internal_topics)
+    // The formation differs for the first image, before which `BrokerConfig::fork_index` is set.
+    if a.formation() != b.formation()
+        || a.last_rollback() != b.last_rollback()
+        || a.internal_topics != b.internal_topics
         || a.only_reads_bucket() != b.only_reads_bucket()
         || !a.broker_files().eq(b.broker_files())
     {
@@ -410,6 +418,10 @@ mod tests {
                 owner: String::new(),
             },
             Record::RemoveTopic { topic_id },
+            Record::Rollback(ottla_metadata::Rollback {
+                cause: ottla_metadata::RollbackCause::Clone,
+                index: 1,
+            }),
             set(topic(), "retention.ms", "5"),
             set(topic(), INTERNAL_TOPIC_PROTECTION, "false"),
             Record::InternalTopic {

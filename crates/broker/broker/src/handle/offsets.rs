@@ -166,6 +166,18 @@ impl BrokerHandle {
         }))
     }
 
+    /// Returns the range from the last stable offset to the high watermark, once this broker leads the
+    /// partition in `leader_epoch` and has committed all records of earlier leaders.
+    pub fn unstable_offsets(
+        &self,
+        id: PartitionId,
+        leader_epoch: LeaderEpoch,
+    ) -> Option<std::ops::Range<Offset>> {
+        let view = self.leader_view(id, Some(leader_epoch)).ok()?;
+        let is_settled = Some(view.high_watermark) >= view.epoch_start_offset;
+        is_settled.then(|| view.last_stable_offset()..view.high_watermark)
+    }
+
     /// Returns the end offset of a leader epoch, or `None` if the epoch is newer than any known.
     ///
     /// Leadership is confirmed before returning `None`. The epoch may belong to a newer leader, and

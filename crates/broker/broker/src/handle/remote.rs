@@ -129,11 +129,6 @@ impl LedLog {
 }
 
 impl BrokerHandle {
-    /// Returns whether nothing may expire, because the cluster was restored and not yet released.
-    pub fn holds_retention(&self) -> bool {
-        self.topic_settings(&self.image(), "").is_retention_held
-    }
-
     pub fn led_log(&self, id: PartitionId) -> Option<LedLog> {
         LedLog::of(&*self.shared.registry.get(id)?, &self.image())
     }

@@ -12,6 +12,8 @@ pub struct MetricsSnapshot {
     pub time: ottla_types::ClusterTime,
     pub counters: CounterValues,
     pub controller_client: ottla_controller_client::ControllerClientStats,
+    /// See [`crate::BrokerHandle::retention_hold`].
+    pub holds_retention: bool,
     /// Partitions led by this broker whose ISR is smaller than the replica set.
     pub under_replicated_partitions: usize,
     /// Partitions led by this broker that are being reassigned.

@@ -198,11 +198,7 @@ impl Call<Coordinator> for FetchOffsetsRequest {
     }
 
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, _: ReplyToken) -> Outcome<Self> {
-        Served::Done(
-            groups
-                .check_fetch(&self)
-                .map(|()| groups.fetch_offsets(&self, &ImageTopics(cx.image))),
-        )
+        Served::Done(groups.resume_offsets(&self, &ImageTopics(cx.image)))
     }
 }
 

@@ -97,6 +97,7 @@ fn a_state_that_is_too_large_to_encode_gets_no_checkpoint() {
                 commit_timestamp: WallClockMs(1),
                 expire_timestamp: None,
                 is_mirrored: false,
+                clone_epoch: Default::default(),
                 topic_id: None,
             }),
         };

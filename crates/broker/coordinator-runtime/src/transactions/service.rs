@@ -11,6 +11,7 @@ use ottla_coordinator::transaction::{
     Marker, MarkerResult, TxnCompletion, TxnCoordinator, TxnOutbound,
 };
 use ottla_rpc::peer::{AddPartitions, Outcome, WriteMarkers};
+use ottla_tasks::Task;
 use ottla_types::BrokerId;
 
 use crate::{peers::PeerStreams, service::Service};
@@ -36,6 +37,8 @@ impl Transactions {
         let send = move |outbound| perform(Arc::clone(&sender), outbound).boxed();
         let service =
             Service::start_with_sender(peers.broker.clone(), config, peers.stop.clone(), send);
+        let settle = crate::clone::settle(peers.broker.clone(), service.handle());
+        service.spawn(Task::vital_until_done("clone", settle));
         Transactions { service, peers }
     }
 

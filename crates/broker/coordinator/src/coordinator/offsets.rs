@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{PartitionIndex, WallClockMs};
+use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex, WallClockMs};
 
 use crate::{
     CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedGroup, CommittedTopic,
@@ -219,7 +219,23 @@ impl Coordinator {
         }
     }
 
-    /// Handles an OffsetFetch request, using only committed state (guarantee
+    /// Handles an OffsetFetch request.
+    ///
+    /// # Errors
+    /// Fails as [`Coordinator::check_fetch`] does, and with `CoordinatorLoadInProgress` while a clone does
+    /// not know where one of the logs ends.
+    pub fn resume_offsets(
+        &self,
+        request: &FetchOffsetsRequest,
+        topics: &dyn Topics,
+    ) -> Result<Vec<FetchedTopic>, GroupError> {
+        self.check_fetch(request)?;
+        let mut fetched = self.fetch_offsets(request, topics);
+        lower_to_cloned_logs(&mut fetched, topics)?;
+        Ok(fetched)
+    }
+
+    /// Returns the requested offsets as they are stored, using only committed state (guarantee
     /// `committed-offsets-survive`).
     #[must_use]
     pub fn fetch_offsets(
@@ -268,6 +284,30 @@ impl Coordinator {
     }
 }
 
+/// Lowers the `fetched` offsets to [`crate::CommittedOffset::resume_offset`].
+///
+/// # Errors
+/// Fails with `CoordinatorLoadInProgress`, which every client retries, while one of them is unknown.
+fn lower_to_cloned_logs(
+    fetched: &mut [FetchedTopic],
+    topics: &dyn Topics,
+) -> Result<(), GroupError> {
+    for topic in fetched {
+        for row in &mut topic.partitions {
+            let Some(committed) = &mut row.committed else {
+                continue;
+            };
+            let offset = committed.resume_offset(&topic.name, row.partition, topics);
+            let offset = offset.ok_or(GroupError::CoordinatorLoadInProgress)?;
+            if offset < committed.offset {
+                committed.offset = offset;
+                committed.leader_epoch = None;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Returns the last entry for each partition of a commit request that may repeat partitions.
 fn last_entries(topics: &[CommitTopic]) -> BTreeMap<(&str, PartitionIndex), &CommitPartition> {
     let partitions = topics.iter().flat_map(|topic| {
@@ -308,6 +348,7 @@ fn offset_value(
     topics: &dyn Topics,
 ) -> OffsetCommitValue {
     let commit_timestamp = now.confirmed_wall();
+    let topic_id = topics.topic_id(topic);
     OffsetCommitValue {
         offset: partition.offset,
         leader_epoch: partition.leader_epoch,
@@ -316,7 +357,13 @@ fn offset_value(
         expire_timestamp: request
             .retention_ms
             .map(|retention| WallClockMs(commit_timestamp.0.saturating_add(retention))),
-        topic_id: topics.topic_id(topic),
+        topic_id,
         is_mirrored: false,
+        clone_epoch: topic_id.map_or(LeaderEpoch::ZERO, |topic_id| {
+            topics.clone_epoch(PartitionId {
+                topic_id,
+                partition: partition.partition,
+            })
+        }),
     }
 }

@@ -24,6 +24,7 @@ fn offset_value() -> OffsetCommitValue {
         commit_timestamp: WallClockMs(1_700_000_000_000),
         expire_timestamp: None,
         is_mirrored: false,
+        clone_epoch: Default::default(),
         topic_id: TopicId::new(Uuid::from_u64_pair(1, 2)),
     }
 }
@@ -228,6 +229,7 @@ fn any_offset() -> impl Strategy<Value = OffsetCommitValue> {
                 commit_timestamp: WallClockMs(committed),
                 expire_timestamp: expire.map(|at| WallClockMs(i64::from(at))),
                 is_mirrored: false,
+                clone_epoch: Default::default(),
                 topic_id: TopicId::new(Uuid::from_u128(topic)).filter(|_| !own_expiry),
             }
         })
@@ -308,4 +310,16 @@ proptest! {
         let versioned = value.map(|value| [version.to_be_bytes().to_vec(), value].concat());
         let _ = OffsetsRecord::decode(&keyed, versioned.as_deref());
     }
+}
+
+#[test]
+fn golden_offset_committed_in_a_clone() {
+    let value = OffsetCommitValue {
+        clone_epoch: LeaderEpoch::saturating(1_000_001),
+        expire_timestamp: Some(WallClockMs(1_700_000_001_000)),
+        ..offset_value()
+    };
+    let bytes = value.encode().unwrap();
+    assert_eq!(OffsetCommitValue::decode(&bytes).unwrap(), value);
+    ottla_golden::check_bytes(ottla_types::Level::V5, "offset-commit-in-clone", &bytes);
 }

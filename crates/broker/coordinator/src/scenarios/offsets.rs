@@ -1,12 +1,12 @@
 //! Tests of committing, fetching and expiring offsets.
 
 use ottla_budget::Tenant;
-use ottla_types::{PartitionIndex, ProducerId};
+use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, ProducerId, TopicId};
 
 use super::world::*;
 use crate::{
     CommitPartition, CommitRequest, FetchOffsetsRequest, GenerationId, GroupChange, GroupError,
-    OffsetsRecord,
+    OffsetsRecord, Topics, Truncation,
 };
 
 fn fails(world: &mut World, request: &CommitRequest) -> GroupError {
@@ -284,4 +284,65 @@ fn transactional_offsets_take_effect_at_the_commit_marker() {
         .coordinator
         .end_transaction(world.now, ProducerId(1), true);
     assert_eq!(world.offset("t"), Some(50));
+}
+
+/// The topics of a clone, whose logs were cut in leader epoch 9.
+struct CloneTopics(TestTopics, Truncation);
+
+impl Topics for CloneTopics {
+    fn topic_id(&self, name: &str) -> Option<TopicId> {
+        self.0.topic_id(name)
+    }
+
+    fn partition_count(&self, name: &str) -> i32 {
+        self.0.partition_count(name)
+    }
+
+    fn topic_name(&self, topic_id: TopicId) -> Option<&str> {
+        self.0.topic_name(topic_id)
+    }
+
+    fn clone_epoch(&self, _: PartitionId) -> LeaderEpoch {
+        LeaderEpoch::saturating(10)
+    }
+
+    fn cloned_since(&self, id: PartitionId, since: LeaderEpoch) -> Truncation {
+        if since < self.clone_epoch(id) {
+            self.1
+        } else {
+            Truncation::None
+        }
+    }
+}
+
+#[test]
+fn a_clone_lowers_only_the_originals_offsets_and_only_once_it_knows_the_end_of_the_log() {
+    let mut world = World::new();
+    world.commit(&commit_request(None, "t", 30));
+    let resumed = |world: &World, truncation| -> Result<i64, GroupError> {
+        let request = FetchOffsetsRequest {
+            group_id: GROUP.to_owned(),
+            member: None,
+            topics: None,
+            require_stable: false,
+        };
+        let topics = CloneTopics(world.topics.clone(), truncation);
+        let fetched = world.coordinator.resume_offsets(&request, &topics)?;
+        Ok(fetched[0].partitions[0].committed.as_ref().unwrap().offset)
+    };
+    let at = |end| Truncation::At(Offset::saturating(end));
+    let loading = Err(GroupError::CoordinatorLoadInProgress);
+    assert_eq!(resumed(&world, Truncation::Unknown), loading);
+    assert_eq!(resumed(&world, at(20)), Ok(20));
+    assert_eq!(resumed(&world, at(40)), Ok(30));
+
+    let topics = CloneTopics(world.topics.clone(), at(20));
+    let (request, token) = (commit_request(None, "t", 30), world.token());
+    let kind = crate::CommitKind::Plain;
+    world
+        .coordinator
+        .commit_offsets(world.now, &request, kind, &topics, token);
+    world.settle();
+    world.fail_over();
+    assert_eq!(resumed(&world, at(20)), Ok(30));
 }

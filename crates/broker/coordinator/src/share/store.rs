@@ -124,15 +124,20 @@ impl ShareWrite<'_> {
                     leader_epoch,
                     ..current.clone()
                 };
-                match topics.truncation_between(id, current.leader_epoch, leader_epoch) {
-                    Truncation::None => {}
-                    Truncation::At(_) if active(Mutant::ShareGroupNotMovedBack) => {}
-                    Truncation::At(end) => {
-                        let (start_offset, runs) = MirroredShare::from(current.clone()).up_to(end);
-                        next.start_offset = start_offset;
-                        next.runs = runs;
+                for truncation in [
+                    topics.truncation_between(id, current.leader_epoch, leader_epoch),
+                    topics.cloned_since(id, current.leader_epoch),
+                ] {
+                    match truncation {
+                        Truncation::None => {}
+                        Truncation::At(_) if active(Mutant::ShareGroupNotMovedBack) => {}
+                        Truncation::At(end) => {
+                            let (start_offset, runs) = MirroredShare::from(next.clone()).up_to(end);
+                            next.start_offset = start_offset;
+                            next.runs = runs;
+                        }
+                        Truncation::Unknown => return SyncResult::Fenced,
                     }
-                    Truncation::Unknown => return SyncResult::Fenced,
                 }
                 next
             }
@@ -175,7 +180,12 @@ impl ShareWrite<'_> {
         topics: &dyn Topics,
     ) {
         let state = self.new_state(offset, self.first_partition_count(id, topics));
-        self.put(id, Some(ShareState { runs, ..state }));
+        let state = ShareState {
+            runs,
+            leader_epoch: topics.clone_epoch(id),
+            ..state
+        };
+        self.put(id, Some(state));
     }
 
     /// Deletes the committed and uncommitted states of the matching partitions, and returns their

@@ -272,7 +272,7 @@ pub trait Cluster {
     }
 
     /// Returns whether the producer id was issued by the cluster from which this cluster was
-    /// restored. The original may have acknowledged records and issued epochs that the restore
+    /// restored or cloned. The original may have acknowledged records and issued epochs that the restore
     /// lacks (guarantee `consistent-restore`).
     fn predates_restore(&self, _producer: ProducerId) -> bool {
         false

@@ -209,6 +209,8 @@ fn records(
             | Record::RemoveTopic { .. }
             | Record::MirrorCut(..)
             | Record::MirroredTopic(..)
+            | Record::Cloned(_)
+            | Record::CloneCuts(..)
             | Record::Acl(_)
             | Record::Quotas(_)
             | Record::ScramUser(..)
@@ -222,6 +224,7 @@ fn records(
             | Record::Feature { .. }
             | Record::ProducerIds { .. }
             | Record::Restored(_)
+            | Record::Rollback(_)
             | Record::Bucket(_)
             | Record::RemoteLog { .. }
             | Record::SoftDeletedPartition { .. }

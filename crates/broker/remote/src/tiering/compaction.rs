@@ -58,7 +58,8 @@ pub(super) async fn plan(
         .next_horizon
         .is_some_and(|horizon| horizon <= time.earliest);
     let clean = log.clean.max(log.start);
-    let config = limits.compaction.filter(|_| cleaner(cx).threads > 0);
+    let may_compact = settings.may_compact && cleaner(cx).threads > 0;
+    let config = limits.compaction.filter(|_| may_compact);
     let Some(config) = config.filter(|_| clean < log.end || has_expired) else {
         return Ok(None);
     };

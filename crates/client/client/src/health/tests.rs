@@ -225,3 +225,16 @@ fn after_an_unanswered_login_only_a_degraded_node_involved_in_it_is_safe_to_stop
     health.brokers.insert(BrokerId(3), Down);
     assert_eq!(text(health.problems()), "broker 3 is down");
 }
+
+#[test]
+fn a_hold_of_retention_fails_health_with_the_release_and_the_free_space_but_lets_nodes_stop() {
+    let mut health = cluster(&[&[1, 2, 3]]);
+    health.retention_hold = Some(RetentionHold {
+        reason: "the cluster is a clone".to_owned(),
+        free_bytes: [(BrokerId(1), 5 << 20), (BrokerId(2), 1 << 30)].into(),
+    });
+    assert!(text(health.problems()).contains("ottla.restore.retention.hold=false"));
+    let evidence = health.problems()[0].evidence().unwrap();
+    assert!(evidence.ends_with("5 MiB on broker 1, 1024 MiB on broker 2"));
+    assert_eq!(risks(&health, 1), "");
+}

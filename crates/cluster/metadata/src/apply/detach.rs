@@ -2,7 +2,9 @@
 
 use super::MetadataDelta;
 use crate::remote::BUCKET_OF_ORIGINAL;
-use crate::{BrokerRecord, ClusterState, Mirror, MirrorState, QuorumRecord, Record, RemoteLog};
+use crate::{
+    BrokerRecord, ClusterState, Mirror, MirrorState, QuorumRecord, Record, RemoteLog, RollbackCause,
+};
 
 impl ClusterState {
     /// Forgets the address of every voter and broker. With `clone_id`, the metadata also becomes that of
@@ -40,6 +42,8 @@ impl MetadataDelta<'_> {
             cluster_id: cluster_id.to_owned(),
             formation_id: self.image.formation_id,
         });
+        self.record_rollback(self.image.index, RollbackCause::Clone);
+        self.cut_from_original();
         if self.image.bucket.is_some() {
             self.emit(Record::Bucket(BUCKET_OF_ORIGINAL));
         }

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::MetadataDelta;
 use crate::partition::Event;
-use crate::{BrokerRecord, Outcome, QuorumCommand, Record, Recovery};
+use crate::{BrokerRecord, Outcome, QuorumCommand, Record, Recovery, RollbackCause};
 
 impl MetadataDelta<'_> {
     pub(super) fn change_quorum(&mut self, index: u64, command: &QuorumCommand) -> Outcome {
@@ -64,6 +64,7 @@ impl MetadataDelta<'_> {
         }
         self.mark_remote_logs_outdated();
         self.withdraw_cuts();
+        self.record_rollback(index, RollbackCause::QuorumRecovery);
         // The activation skips producer ids (guarantee `ids-never-reused`). It also records where
         // the survivor's log ended, so that a running broker that has seen later entries stops
         // (guarantee `safe-quorum-recovery`).

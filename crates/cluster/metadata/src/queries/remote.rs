@@ -62,9 +62,10 @@ impl Image {
                 .is_some_and(|restored| restored.owner_epoch.is_none())
     }
 
-    /// Returns whether the cluster that this one was restored from issued the producer id.
+    /// Returns whether the cluster that this one was restored or cloned from issued the producer id.
     pub fn predates_restore(&self, producer_id: ProducerId) -> bool {
-        self.restored
-            .is_some_and(|restored| producer_id < restored.first_producer_id)
+        let restored = self.restored.map(|restored| restored.first_producer_id);
+        let cloned = self.cloned.as_ref().map(|cloned| cloned.first_producer_id);
+        Some(producer_id) < restored.max(cloned)
     }
 }

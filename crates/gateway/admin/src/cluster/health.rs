@@ -6,8 +6,8 @@ use std::time::Duration;
 use ottla_access::{Operation, Resource};
 use ottla_broker::{BrokerState, JournalVolumeProblem, LogDirInfo, brokers_without_authorizer};
 use ottla_gateway::{RequestContext, translate::Rejection};
-use ottla_metadata::{Degradation, detector::Reading};
-use ottla_types::BrokerId;
+use ottla_metadata::{Degradation, Image, RollbackCause, detector::Reading};
+use ottla_types::{BrokerId, Level};
 use ottla_wire::messages::{
     DescribeHealthRequest, DescribeHealthResponse,
     describe_health_response::{
@@ -126,6 +126,15 @@ async fn describe_state(
         let open = brokers_without_authorizer(&image).into_iter();
         response.open_brokers = open.map(BrokerId::get).collect();
     }
+    if let Some(reason) = broker
+        .retention_hold()
+        .and_then(|hold| hold_reason(hold.cause, &image))
+    {
+        let working = dirs.iter().filter(|dir| !dir.failed);
+        let free_bytes = working.filter_map(|dir| dir.usable_bytes).min();
+        response.retention_hold = Some(reason.to_owned().into());
+        response.free_bytes = free_bytes.map_or(-1, |bytes| bytes.try_into().unwrap_or(i64::MAX));
+    }
     response
         .with_strays(strays(|dir| dir.strays))
         .with_possible_losses(strays(|dir| dir.possible_losses))
@@ -148,6 +157,21 @@ async fn describe_state(
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown
         ))
         .with_removed_voters(image.quorum.removed.iter().map(|id| id.get()).collect())
+}
+
+/// Returns why retention is on hold, unless that is no problem.
+fn hold_reason(cause: RollbackCause, image: &Image) -> Option<&'static str> {
+    Some(match cause {
+        // A read-only restore is temporary, and need never delete anything.
+        RollbackCause::Restore if image.only_reads_bucket() => return None,
+        RollbackCause::Restore => "the cluster was restored from its backup",
+        RollbackCause::Clone => "the cluster is a clone",
+        RollbackCause::QuorumRecovery => "the controller quorum was recovered",
+        RollbackCause::RestoredControllers if image.level() < Level::V5 => {
+            "the controllers have lost metadata (repeat `ottla cluster upgrade` before the release)"
+        }
+        RollbackCause::RestoredControllers => "the controllers have lost metadata",
+    })
 }
 
 fn broker_links(cx: &RequestContext) -> Vec<MeasuredLink> {

@@ -238,6 +238,8 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
         gauge "kafka_log_logcleaner_max_compaction_delay_secs"
             = stats.cleaner.max_compaction_delay_ms / 1_000,
             "Longest time by which a log exceeds max.compaction.lag.ms.";
+        gauge "ottla_broker_retention_held" = i64::from(stats.holds_retention),
+            "1 while retention and compaction are on hold, because the metadata went back in time.";
         counter "ottla_broker_scrubbed_bytes_total" = counters.scrubbed_bytes,
             "Log bytes read by the scrubber.";
         counter "ottla_broker_scrubs_total" = counters.scrubs,

@@ -21,6 +21,8 @@ pub(super) fn summary(health: &Health, is_complete: bool) -> (String, &'static s
         .iter()
         .map(|partition| partition.status)
         .min();
+    let is_about_a_slow_node =
+        |problem: &Problem| matches!(problem, Problem::Degraded(_) | Problem::Silent(_));
     let (tone, impact) = match worst {
         _ if problems.contains(&Problem::NoQuorum) => (
             "bad",
@@ -32,14 +34,10 @@ pub(super) fn summary(health: &Health, is_complete: bool) -> (String, &'static s
             "Partitions below min ISR reject writes with acks=all.",
         ),
         _ if !health.unchecked.is_empty() => ("warn", "The state of some partitions is unknown."),
-        _ if !health.failing_replicas.is_empty()
-            || problems.iter().any(|problem| problem.evidence().is_some()) =>
-        {
-            (
-                "warn",
-                "Partitions that still depend on these nodes may be slow or take no writes.",
-            )
-        }
+        _ if !health.failing_replicas.is_empty() || problems.iter().any(is_about_a_slow_node) => (
+            "warn",
+            "Partitions that still depend on these nodes may be slow or take no writes.",
+        ),
         _ if !is_complete => (
             if problems.is_empty() { "" } else { "warn" },
             "Your ACLs hide the quorum or some topics.",

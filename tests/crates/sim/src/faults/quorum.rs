@@ -6,7 +6,10 @@
 
 use uuid::Uuid;
 
-use ottla_metadata::{Command, Image, QuorumCommand};
+use ottla_config::RETENTION_HOLD;
+use ottla_metadata::{
+    AlterConfigOp, Command, ConfigAlteration, ConfigResource, Image, QuorumCommand,
+};
 use ottla_types::BrokerId;
 
 use crate::{cluster::crashes::End, models::standby::Standby, params::MS, world::World};
@@ -73,6 +76,7 @@ impl World {
         }
         let down = self.rng.between(10, 1_000) * MS;
         self.controllers_change(down);
+        let was_held = is_retention_held(self.controllers.image());
         let node_id = BrokerId(100);
         let index = survivor.image().recovery_index(node_id, self.rng.draw());
         let controllers = &mut self.controllers;
@@ -89,6 +93,11 @@ impl World {
                 survivor: node_id,
             }),
         );
+        // The operator finds the configs right, and releases the hold unless it is kept on purpose.
+        // No broker that returns later may renew it, or the run would never finish its compaction.
+        if !was_held && is_retention_held(self.controllers.image()) {
+            self.commit(release_retention());
+        }
         if self.params.mix.loses_records() {
             // The replicas that the survivor knew to be in sync may all have lost their logs.
             let all = self.controllers.image().partitions();
@@ -121,5 +130,26 @@ impl World {
             self.end(node, End::Kill, down);
         }
         is_ahead
+    }
+}
+
+fn is_retention_held(image: &Image) -> bool {
+    let configs = image.configs_of(&ConfigResource::ClusterDefault);
+    let is_released = configs.is_some_and(|configs| configs.contains_key(RETENTION_HOLD));
+    image.last_rollback().is_some() && !is_released
+}
+
+/// Returns the operator's command that ends the hold of retention and compaction.
+pub(crate) fn release_retention() -> Command {
+    let ops = vec![(
+        RETENTION_HOLD.to_owned(),
+        AlterConfigOp::Set("false".to_owned()),
+    )];
+    Command::AlterConfigs {
+        alterations: vec![ConfigAlteration {
+            resource: ConfigResource::ClusterDefault,
+            ops,
+        }],
+        validate_only: false,
     }
 }

@@ -6,11 +6,9 @@ use uuid::Uuid;
 
 use ottla_bucket::{Bucket, names};
 use ottla_client::TopicPartition;
-use ottla_config::{Accepts, RETENTION_HOLD, RestoreConfig};
+use ottla_config::{Accepts, RestoreConfig};
 use ottla_invariants::Violation;
-use ottla_metadata::{
-    AlterConfigOp, Command, ConfigAlteration, ConfigResource, PointId, RemoteCommand, Restoration,
-};
+use ottla_metadata::{Command, PointId, RemoteCommand, Restoration};
 use ottla_remote::{prepare_restoration, verify};
 use ottla_types::PartitionId;
 
@@ -25,6 +23,7 @@ use crate::{
         crashes::End,
         tasks::{Delivery, Sim},
     },
+    faults::quorum::release_retention,
     mix::Recovery,
     params::{Micros, Origin, Params, SECOND},
     state::{bucket::direct, clients::TOPIC, transactions::OUTPUT_TOPIC},
@@ -303,20 +302,6 @@ fn load(world: &mut World, number: u32, restoration: Restoration) {
         features,
         formation_id: Uuid::from_u128(number.into()),
     });
-}
-
-fn release_retention() -> Command {
-    let ops = vec![(
-        RETENTION_HOLD.to_owned(),
-        AlterConfigOp::Set("false".to_owned()),
-    )];
-    Command::AlterConfigs {
-        alterations: vec![ConfigAlteration {
-            resource: ConfigResource::ClusterDefault,
-            ops,
-        }],
-        validate_only: false,
-    }
 }
 
 /// Sends the restore request to random brokers until one succeeds. Returns the name of the new

@@ -27,6 +27,13 @@ pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealt
             .journal_volume_problems
             .insert(broker, clause.to_string());
     }
+    if let Some(reason) = &own.retention_hold {
+        let hold = health.retention_hold.get_or_insert_default();
+        hold.reason = reason.to_string();
+        let free_bytes = u64::try_from(own.free_bytes).ok();
+        hold.free_bytes
+            .extend(free_bytes.map(|free| (broker, free)));
+    }
     for evidence in &own.saturations {
         health
             .notices
