@@ -18,6 +18,7 @@ use ottla_wire::{Api, ErrorCode, Message, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
+    abandoned::Senders,
     budgets::Budgets,
     connection::{MemoryPermit, Response},
     fetch_session::FetchSessions,
@@ -58,6 +59,7 @@ pub(crate) struct Shared {
     pub(crate) rejections: RejectionLog,
     pub(crate) listener_gaps: ListenerGaps,
     pub(crate) revocations: Revocations,
+    pub(crate) senders: Senders,
     pub(crate) quotas: Arc<QuotaManager>,
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the gateway stops.
@@ -73,6 +75,7 @@ impl BudgetOwner for Shared {
         all.extend(self.sessions.usage());
         all.extend(self.role.parts().shares.usage());
         all.push(self.clients.usage());
+        all.push(self.senders.usage());
         all.push(self.config.activity.usage());
         all
     }
@@ -181,8 +184,12 @@ impl RequestContext {
         delay_ms
     }
 
-    /// Encodes a response, after adapting and recording its errors.
+    /// Encodes a response, after adapting and recording its errors. Closes the connection instead if
+    /// its client has abandoned it.
     pub fn respond<R: Message>(&self, mut response: R) -> Response<File> {
+        if self.is_abandoned() {
+            return Response::Close;
+        }
         let RequestHeader {
             api,
             version,

@@ -20,6 +20,7 @@ use ottla_wire::CLIENT_SOFTWARE_NAME;
 
 use crate::{
     GatewayConfig,
+    abandoned::Senders,
     budgets::Budgets,
     context::{Administration, BrokerParts, Role, Routes, Shared},
     fetch_session::FetchSessions,
@@ -147,6 +148,7 @@ impl Gateway {
             listener_gaps: Default::default(),
             role,
             revocations: Revocations::new(metadata.clone()),
+            senders: Senders::new(),
             metadata,
             clock: Clock::system(),
             clients: Arc::default(),

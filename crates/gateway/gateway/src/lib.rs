@@ -12,6 +12,7 @@
 //! * The memory and other resources that a client can make the gateway hold are bounded, and
 //!   charged to its tenant (guarantees `bounded-resources`, `tenant-fairness`): see `budgets.rs`.
 
+mod abandoned;
 mod audit;
 mod budgets;
 mod config;

@@ -8,7 +8,7 @@ use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, TxnState, WallClock
 use crate::memory::{Cost, entry, heap};
 
 /// A producer id and epoch. A higher epoch fences the lower epochs of the same id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Producer {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,

@@ -2,7 +2,7 @@
 //!
 //! Versions 4 and later are for calls between Kafka brokers. Ottla's brokers use gRPC for those.
 
-use ottla_coordinator_runtime::transactions::AddPartitions;
+use ottla_coordinator_runtime::transactions::{AddPartitions, TxnError};
 use ottla_types::PartitionId;
 use ottla_wire::{
     ErrorCode,
@@ -16,6 +16,7 @@ use ottla_wire::{
 
 use super::denied::Deny;
 use crate::{
+    abandoned::Sender,
     context::RequestContext,
     translate::{error_code, lookup},
 };
@@ -96,6 +97,9 @@ pub(super) async fn add(
             partitions,
             verify_only: false,
         };
+        if cx.is_stale(Sender::TransactionControl(call.producer)) {
+            return Err(TxnError::Concurrent);
+        }
         cx.transactions().coordinator().call(call).await
     };
     match added.await {

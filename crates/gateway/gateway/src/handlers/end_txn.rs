@@ -1,10 +1,11 @@
 //! EndTxn: commits or aborts a transaction. Responds once the decision is durable. The transaction
 //! markers are written afterwards.
 
-use ottla_coordinator_runtime::transactions::EndTxn;
+use ottla_coordinator_runtime::transactions::{EndTxn, TxnError};
 use ottla_wire::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
 use crate::{
+    abandoned::Sender,
     context::RequestContext,
     translate::{error_code, lookup},
 };
@@ -18,6 +19,9 @@ pub(super) async fn handle(cx: &RequestContext, request: EndTxnRequest) -> EndTx
             commit: request.committed,
             bump_epoch,
         };
+        if !bump_epoch && cx.is_stale(Sender::TransactionControl(call.producer)) {
+            return Err(TxnError::Concurrent);
+        }
         cx.transactions().coordinator().call(call).await
     };
     let response = EndTxnResponse::default();

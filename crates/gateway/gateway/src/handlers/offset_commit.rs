@@ -15,6 +15,7 @@ use ottla_wire::{
 
 use super::{denied::Deny, non_empty};
 use crate::{
+    abandoned::Sender,
     context::RequestContext,
     translate::{error_code, lookup},
 };
@@ -60,6 +61,14 @@ async fn commit_authorized(
     cx: &RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
+    let sender = Sender::Member {
+        group_id: &request.group_id,
+        member_id: &request.member_id,
+    };
+    // Without a member id, nothing tells a delayed commit from that of another client.
+    if !request.member_id.is_empty() && cx.is_stale(sender) {
+        return request.deny(cx.version(), ErrorCode::NotCoordinator);
+    }
     let generation = request.generation_id_or_member_epoch;
     let own_retention = (2..=4)
         .contains(&cx.version())

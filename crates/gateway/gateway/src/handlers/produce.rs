@@ -114,25 +114,28 @@ impl Produce {
         None
     }
 
-    /// Completes a stage that has to wait.
-    async fn complete(mut self, cx: &RequestContext, stage: Stage) -> Result<Produce, JoinError> {
+    /// Completes a stage that has to wait. Returns `None` if the connection must be closed.
+    async fn complete(mut self, cx: &RequestContext, stage: Stage) -> Option<Produce> {
+        let log = |error: &JoinError| tracing::error!(%error, "validate batches");
         match stage {
-            Stage::Resolve => self.resolve_after_wait(cx).await,
-            Stage::Validate => return self.validate_on_thread(cx).await,
-            Stage::CheckSchemas => return self.check_schemas(cx).await,
-            Stage::VerifyTransaction => self.verify_transaction(cx).await,
+            Stage::Resolve => {
+                self.resolve_after_wait(cx).await;
+                Some(self)
+            }
+            Stage::Validate => self.validate_on_thread(cx).await.inspect_err(log).ok(),
+            Stage::CheckSchemas => self.check_schemas(cx).await.inspect_err(log).ok(),
+            Stage::VerifyTransaction => {
+                self.verify_transaction(cx).await;
+                (!cx.is_abandoned()).then_some(self)
+            }
         }
-        Ok(self)
     }
 
     /// Runs `stage` and all later stages, then queues the batches.
     async fn finish(mut self, cx: RequestContext, stage: Stage) -> Option<PendingResponse<File>> {
         let mut waiting = Some(stage);
         while let Some(stage) = waiting {
-            let completed = self.complete(&cx, stage).await;
-            self = completed
-                .inspect_err(|error| tracing::error!(%error, "validate batches"))
-                .ok()?;
+            self = self.complete(&cx, stage).await?;
             waiting = self.advance(&cx);
         }
         Some(self.enqueue(cx))

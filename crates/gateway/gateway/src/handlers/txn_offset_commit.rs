@@ -21,6 +21,7 @@ use ottla_wire::{
 
 use super::{denied::Deny, non_empty};
 use crate::{
+    abandoned::Sender,
     context::RequestContext,
     translate::{error_code, lookup},
 };
@@ -119,15 +120,14 @@ async fn verify(
     };
     let producer = lookup::producer(request.producer_id.0, request.producer_epoch)
         .map_err(error_code::transaction)?;
+    let add = cx.version() >= 5;
     let mut checks = cx
         .transactions()
-        .verify(
-            &request.transactional_id,
-            producer,
-            &[partition],
-            cx.version() >= 5,
-        )
+        .verify(&request.transactional_id, producer, &[partition], add)
         .await;
+    if !add && cx.is_stale(Sender::TransactionalOffsets(producer)) {
+        return Err(ErrorCode::NotCoordinator);
+    }
     match checks.pop() {
         Some(Ok(check)) => Ok(WriteTransaction {
             producer_id: producer.id,

@@ -15,11 +15,14 @@ use ottla_budget::{Budget, Usage};
 use ottla_monitor::Activity;
 use ottla_types::MonotonicMs;
 
-use crate::telemetry::{
-    identity::Identity,
-    instance::{Instance, Push, TelemetryError},
-    series::Sample,
-    subscriptions::{Configs, Offer, Subscriptions},
+use crate::{
+    abandoned::ConnectionOrder,
+    telemetry::{
+        identity::Identity,
+        instance::{Instance, Push, TelemetryError},
+        series::Sample,
+        subscriptions::{Configs, Offer, Subscriptions},
+    },
 };
 
 /// Maximum memory of all pushed metrics. A Java client that pushes all its metrics takes about 60
@@ -66,6 +69,8 @@ impl Risk {
 pub struct Client {
     /// The source port.
     pub port: u16,
+    /// `None` for a client inside a node.
+    pub(crate) order: Option<ConnectionOrder>,
     /// Created by the first request that has something to record.
     pub(crate) activity: OnceLock<Activity>,
     id: OnceLock<String>,
@@ -78,6 +83,7 @@ impl Client {
     pub fn new(port: u16) -> Client {
         Client {
             port,
+            order: Some(ConnectionOrder::next()),
             ..Client::default()
         }
     }

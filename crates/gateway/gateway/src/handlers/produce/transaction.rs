@@ -10,6 +10,7 @@ use super::{
     entry::{Rejection, State},
 };
 use crate::{
+    abandoned::Sender,
     context::RequestContext,
     telemetry::Risk,
     translate::{error_code, lookup},
@@ -31,6 +32,7 @@ impl Produce {
     }
 
     /// Attaches the verification result to each transactional batch, or rejects the batch.
+    /// Afterwards the caller must drop the request if its connection is abandoned.
     pub(super) async fn verify_transaction(&mut self, cx: &RequestContext) {
         let Some(transactional_id) = &self.request.transactional_id else {
             return self.reject_all(ErrorCode::TransactionalIdAuthorizationFailed);
@@ -47,6 +49,9 @@ impl Produce {
             .transactions()
             .verify(transactional_id, producer, &partitions, add)
             .await;
+        if !add && cx.is_stale(Sender::TransactionalRecords(producer)) {
+            return;
+        }
         let mut results = results.into_iter();
         for entry in &mut self.entries {
             if let State::Valid(batch, _) = &mut entry.state
