@@ -17,13 +17,15 @@ SETTINGS = compacted.SETTINGS
 
 
 @pytest.mark.targets("kafka")
-def test_the_latest_record_of_each_key_remains_in_every_codec(shared_cluster: LocalCluster) -> None:
+def test_the_latest_record_of_each_key_remains_in_every_codec(shared_cluster: LocalCluster, target: str) -> None:
     topic = Topic(shared_cluster, {**EAGER, "cleanup.policy": "delete", "delete.retention.ms": "3600000"})
     topic.put([(None, b"no key"), (b"", b"old"), (b"", b"empty key"), (b"deleted", b"old"), (b"deleted", None)])
     for codec in ("none", "gzip", "snappy", "lz4", "zstd"):
         topic.put(((f"{codec}-{n % 13}".encode(), b"%100d" % n) for n in range(100)), codec)
     written = topic.read()
-    latest = sorted({record[1]: record for record in written if record[1] is not None}.values())
+    latest = sorted({record[1]: record for record in written}.values())
+    if target == "kafka":
+        latest = [record for record in latest if record[1] is not None]
     topic.configure("cleanup.policy", "compact")
 
     def cleaned() -> bool:

@@ -105,7 +105,7 @@ impl Table {
         }
         for record in OpenBatch::new(header, batch)?.records() {
             let record = record?;
-            // Compaction removes records without a key.
+            // Kafka's compaction removes records without a key.
             let Some(key) = record.key else { continue };
             let [high, low] = [0_u8, 1].map(|half| u128::from(self.hasher.hash_one((half, key))));
             let hash = high << 64 | low;

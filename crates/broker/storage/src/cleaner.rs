@@ -145,6 +145,7 @@ impl CleanPass {
             filter: Filter {
                 keys: KeyMap::new(secret.as_bytes(), limits.key_map_bytes),
                 dirty: plan.dirty,
+                keyless: None,
                 expire_until: plan.expire_until,
                 new_horizon: plan.new_horizon,
                 purge_end: plan.purge_end,

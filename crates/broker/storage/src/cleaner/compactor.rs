@@ -28,6 +28,7 @@ impl Compactor {
         Compactor(Filter {
             keys: KeyMap::new(secret, key_map_bytes),
             dirty,
+            keyless: None,
             expire_until: Some(now.earliest),
             new_horizon: WallClockMs(
                 now.latest

@@ -1,8 +1,9 @@
 //! Decides which records a cleaning pass retains. No I/O.
 //!
 //! # Invariants
-//! * A record is removed only if a later record has its key, if it has no key, if it was aborted,
-//!   or if it is an expired tombstone. An aborted record never replaces a value.
+//! * A record is removed only if a later record has its key, if it was aborted, or if it is an
+//!   expired tombstone. An aborted record never replaces a value. Nothing replaces a record without
+//!   a key, which a topic can have from before it was compacted.
 //! * A tombstone is removed only below the clean offset that the pass began with. The values that
 //!   it deleted are then durably gone, wherever this pass is interrupted.
 //! * A retained data batch loses its transactional flag. Below the clean offset no record depends
@@ -27,6 +28,8 @@ pub(super) struct Filter {
     pub(super) keys: KeyMap,
     /// The offset range covered by the key map. Its end is lowered if the map fills up.
     pub(super) dirty: Range<Offset>,
+    /// From the first to the last record without a key in the dirty range.
+    pub(super) keyless: Option<Range<Offset>>,
     /// Tombstones with a delete horizon up to this time are removed; `None` keeps all.
     pub(super) expire_until: Option<WallClockMs>,
     /// The delete horizon (KIP-534) for tombstones that have none yet.
@@ -53,11 +56,13 @@ impl Filter {
         for record in OpenBatch::new(header, batch)?.records() {
             let record = record?;
             let offset = Offset::saturating(record.offset);
-            if let Some(key) = record.key
-                && self.dirty.contains(&offset)
-                && !self.keys.insert(key, offset, record.is_tombstone)
-            {
-                self.dirty.end = offset;
+            if !self.dirty.contains(&offset) {
+                continue;
+            }
+            match record.key {
+                Some(key) if self.keys.insert(key, offset, record.is_tombstone) => {}
+                Some(_) => self.dirty.end = offset,
+                None => self.keyless.get_or_insert(offset..offset).end = offset.next(),
             }
         }
         Ok(())
@@ -143,10 +148,14 @@ impl Filter {
             .clone()
             .filter(|(_, is_tombstone)| !is_tombstone)
             .count();
+        let may_have_keyless = self
+            .keyless
+            .as_ref()
+            .is_some_and(|keyless| first < keyless.end && keyless.start < next);
 
         if header.record_count == 0
             || self.transactions.is_aborted(header)
-            || (is_mapped && latest.peek().is_none())
+            || (is_mapped && !may_have_keyless && latest.peek().is_none())
         {
             return Ok(None);
         }
@@ -164,8 +173,12 @@ impl Filter {
         for record in open.records() {
             let record = record?;
             let offset = Offset::saturating(record.offset);
+            let Some(key) = record.key else {
+                retained.push(true);
+                continue;
+            };
             let mut keep = if offset < self.dirty.start {
-                record.key.is_some_and(|key| !self.keys.contains(key))
+                !self.keys.contains(key)
             } else {
                 offset >= self.dirty.end || latest.next_if(|(live, _)| *live == offset).is_some()
             };

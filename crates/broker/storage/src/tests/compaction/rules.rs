@@ -8,7 +8,7 @@ use crate::tests::support::offset;
 #[test]
 fn the_latest_record_of_each_key_stays_at_its_offset() {
     let mut rig = compacted(EAGER);
-    for records in ["a=1 ?=1", "b=1 =1 a=2", "b=2 =2"] {
+    for records in ["a=1 b=0", "b=1 =1 a=2", "b=2 =2"] {
         rig.put(records);
     }
     assert_eq!(rig.clean(10).unwrap().removed_records, 4);
@@ -22,6 +22,20 @@ fn the_latest_record_of_each_key_stays_at_its_offset() {
     let mut rig = rig.restart();
     assert_eq!(rig.records(), ["5:b=2", "6:=2", "7:a=3"]);
     assert_eq!((rig.clean(10), rig.log.segment_count()), (None, 2));
+}
+
+#[test]
+fn a_record_without_a_key_stays_even_if_it_has_no_value() {
+    let mut rig = compacted(EAGER);
+    for records in ["?=1", "a=1 ?=2 b", "a=2", "?", "a=3"] {
+        rig.put(records);
+    }
+    rig.clean(10).unwrap();
+    assert_eq!(rig.records(), ["0:?=1", "2:?=2", "3:b", "5:?", "6:a=3"]);
+    rig.put("a=4");
+    rig.clean(10 + RETENTION_MS).unwrap();
+    assert_eq!(rig.records(), ["0:?=1", "2:?=2", "5:?", "7:a=4"]);
+    assert_eq!(rig.clean(10 * RETENTION_MS), None);
 }
 
 #[test]

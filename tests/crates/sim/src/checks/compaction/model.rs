@@ -85,14 +85,20 @@ impl Compaction {
                         "is missing above the touched offset",
                     ));
                 }
-                // The dead letter of a deleted record has no key.
-                if batch.is_aborted || record.key.is_none() {
+                if batch.is_aborted {
                     if is_stored && offset < marks.clean.get() {
-                        let message =
-                            "is aborted or has no key, but is kept below the clean offset";
+                        let message = "is aborted, but is kept below the clean offset";
                         return Some(("compaction-keeps-latest", offset, message));
                     }
                     continue;
+                }
+                // The dead letter of a deleted record has no key.
+                if record.key.is_none() {
+                    if is_stored {
+                        continue;
+                    }
+                    let message = "has no key and is missing";
+                    return Some(("compaction-keeps-latest", offset, message));
                 }
                 let later = keys.get(&record.key).copied();
                 keys.entry(record.key)
@@ -149,8 +155,9 @@ impl Compaction {
             })
             .filter(|(is_aborted, record)| {
                 *is_aborted
-                    || !keys.insert(record.key)
-                    || (record.is_tombstone && tombstones_expire)
+                    || record.key.is_some_and(|key| {
+                        !keys.insert(key) || (record.is_tombstone && tombstones_expire)
+                    })
             })
             .map(|(_, record)| record.offset)
             .find(|offset| {
