@@ -13,7 +13,7 @@ use ottla_types::Level;
 
 use crate::{
     Command, CommandError, ConfigResource::ClientMetrics, Image, MirrorChange, MirrorCommand,
-    QuorumCommand, Record,
+    QuorumCommand, Record, ScramChange,
 };
 
 impl Image {
@@ -82,6 +82,13 @@ impl Command {
             Command::ReportReplicas { .. } | Command::CompareLogs { .. } => Level::V2,
             Command::SetDemotions { .. } => Level::V2,
             Command::ReportRollback { .. } | Command::ReportClone(..) => Level::V5,
+            Command::AlterScram { changes, .. }
+                if changes
+                    .iter()
+                    .any(|(_, change)| matches!(change, ScramChange::List(..))) =>
+            {
+                Level::V5
+            }
             Command::ReportLogs { logs, .. }
                 if logs
                     .iter()
@@ -177,6 +184,11 @@ impl Record {
                 ..
             }
             | Record::Bucket(_) => Level::V2,
+            Record::ScramUser(_, Some(user))
+                if !(user.created.is_empty() && user.listed.is_empty()) =>
+            {
+                Level::V5
+            }
             Record::Quorum(quorum) if !quorum.unregistered.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.flags.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.former_directory_ids.is_empty() => Level::V2,

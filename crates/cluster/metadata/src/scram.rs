@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use ottla_types::{ScramCredential, ScramMechanism, ScramUser};
+use ottla_types::{BrokerId, ScramCredential, ScramMechanism, ScramUser};
 
 use crate::error::CommandError;
 
@@ -17,6 +17,11 @@ pub enum ScramChange {
     /// Creates a user from a node's static config, unless the user exists or was once created this
     /// way.
     Initialize(BTreeMap<ScramMechanism, ScramCredential>),
+    /// Notes that a broker's static config has a new credential. If the broker had another before, the
+    /// user gets the new one, unless a request has replaced or deleted the one from the configs.
+    ///
+    /// Only a change counts, so a broker that restarts with the old config undoes nothing.
+    List(BrokerId, ScramMechanism, ScramCredential),
 }
 
 impl ScramChange {
@@ -39,6 +44,17 @@ impl ScramChange {
                 user.initial = true;
                 if before.is_none() {
                     user.credentials.clone_from(credentials);
+                }
+            }
+            Self::List(broker_id, mechanism, credential) => {
+                let is_from_config = user.credentials.get(mechanism).is_some_and(|stored| {
+                    let mut listed = user.listed.values();
+                    listed.any(|listed| listed.get(mechanism) == Some(stored))
+                });
+                let own = user.listed.entry(*broker_id).or_default();
+                let previous = own.insert(*mechanism, credential.clone());
+                if is_from_config && previous.is_some_and(|previous| previous != *credential) {
+                    user.credentials.insert(*mechanism, credential.clone());
                 }
             }
         }

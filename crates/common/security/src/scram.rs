@@ -9,4 +9,4 @@ mod users;
 pub(crate) use exchange::{ClientFirst, ServerFirst};
 pub use keys::{ITERATIONS, credential, key_bytes, random_text, salted_password};
 pub(crate) use users::Directory;
-pub use users::{Proof, initial_user_entry, initial_users};
+pub use users::{Proof, initial_user_entry, initial_users, is_initial_credential};

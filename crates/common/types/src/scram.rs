@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
+use crate::BrokerId;
+
 /// The hash function of a SCRAM credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ScramMechanism {
@@ -71,6 +73,13 @@ pub struct ScramUser {
     /// Whether a node configuration listed this user in `ottla.scram.initial.users`. Such an entry
     /// outlives its credentials, so that the configuration cannot revive a deleted user.
     pub initial: bool,
+    /// When each credential was created, as a metadata index. A change of the password keeps it. It
+    /// is missing for a credential from before feature level 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub created: BTreeMap<ScramMechanism, u64>,
+    /// The credentials that each broker had in `ottla.scram.initial.users` at its last start.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub listed: BTreeMap<BrokerId, BTreeMap<ScramMechanism, ScramCredential>>,
 }
 
 /// All SCRAM users of a cluster.

@@ -25,7 +25,7 @@ mod users;
 use futures::future::BoxFuture;
 
 use ottla_broker::BrokerHandle;
-use ottla_gateway::{Administration, RequestContext, Route};
+use ottla_gateway::{Administration, GatewayConfig, RequestContext, Route};
 use ottla_wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
 pub use loggers::{InvalidLogLevel, LogLevel, LogLevelError, Loggers, ROOT_LOGGER};
@@ -36,8 +36,12 @@ impl Administration for Admin {
         routes::ROUTES.iter().chain(service::OPERATIONS).collect()
     }
 
-    fn prepare<'a>(&'a self, broker: &'a BrokerHandle) -> BoxFuture<'a, ()> {
-        Box::pin(users::initial_users::store(self, broker))
+    fn prepare<'a>(
+        &'a self,
+        broker: &'a BrokerHandle,
+        config: &'a GatewayConfig,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(users::initial_users::store(self, broker, &config.server))
     }
 
     fn create_topics<'a>(

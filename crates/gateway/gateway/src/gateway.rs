@@ -16,6 +16,7 @@ use ottla_coordinator_runtime::{
 };
 use ottla_security::{ListenerSecurity, Principal, Stream};
 use ottla_tasks::{Task, TaskGroup};
+use ottla_types::Level;
 use ottla_wire::CLIENT_SOFTWARE_NAME;
 
 use crate::{
@@ -113,6 +114,9 @@ impl Gateway {
             let accepting = Task::vital("kafka_listener", acceptor.run(socket));
             gateway.tasks.spawn(accepting.stops_itself());
         }
+        let preparing = prepare_after_upgrade(Arc::clone(shared));
+        let preparing = Task::vital_until_done("level_upgrade", preparing);
+        gateway.tasks.spawn(preparing);
         gateway
     }
 
@@ -213,6 +217,18 @@ impl Gateway {
                 "gateway tasks still running after shutdown"
             );
         }
+    }
+}
+
+/// Lets a broker that has started below feature level 5 store its initial users' passwords without a
+/// restart, so that its next start notices a change.
+async fn prepare_after_upgrade(shared: Arc<Shared>) {
+    let broker = &shared.role.parts().broker;
+    broker.wait_live().await;
+    if broker.image().level() < Level::V5 {
+        let metadata = &shared.metadata;
+        metadata.until(|image| image.level() >= Level::V5).await;
+        shared.admin.prepare(broker, &shared.config).await;
     }
 }
 

@@ -28,6 +28,7 @@ use crate::{
     context::{RequestContext, Session, Shared},
     outbox::File,
     peer::Peer,
+    revocations::Revocation,
 };
 
 /// Maximum number of ApiVersions requests before login, which bounds the unsent responses.
@@ -51,6 +52,9 @@ struct LoginContext {
     mechanism: Option<Mechanism>,
 }
 
+/// A successful login, and what tells whether its credential is deleted.
+type Verified = (Login, Option<Arc<Revocation>>);
+
 enum State {
     AwaitingHandshake {
         api_versions: u8,
@@ -62,7 +66,7 @@ enum State {
     },
     /// A message is being verified. The connection reads no request meanwhile.
     Verifying {
-        result: oneshot::Receiver<(ServerExchange, Option<Login>)>,
+        result: oneshot::Receiver<(ServerExchange, Option<Verified>)>,
         raw: bool,
     },
     Authenticated(Session),
@@ -113,10 +117,10 @@ impl LoginGate {
             return None;
         };
         match result.try_recv() {
-            Ok((exchange, Some(login))) => {
+            Ok((exchange, Some((login, revocation)))) => {
                 self.state = State::Authenticated(Session {
                     expires: login.lifetime.map(|lifetime| Instant::now() + lifetime),
-                    revocation: self.context.shared.revocations.watch(&login),
+                    revocation,
                 });
                 self.deadline = None;
                 self.context.mechanism = Some(exchange.mechanism());
@@ -256,7 +260,7 @@ impl LoginGate {
                 tokio::time::sleep(context.server.failure_delay()).await;
                 return failure(request.as_ref(), exchange.mechanism());
             };
-            let lifetime = login.as_ref().and_then(|login| login.lifetime);
+            let lifetime = login.as_ref().and_then(|(login, _)| login.lifetime);
             // The send fails only if the connection has closed.
             let _ = sender.send((exchange, login));
             success(request.as_ref(), bytes, lifetime)
@@ -274,9 +278,10 @@ impl LoginContext {
         &self,
         exchange: &mut ServerExchange,
         message: &[u8],
-    ) -> Option<(Vec<u8>, Option<Login>)> {
+    ) -> Option<(Vec<u8>, Option<Verified>)> {
         exchange.prepare(message).await;
-        let result = match exchange.step(message, self.shared.metadata.load_full().scram()) {
+        let image = self.shared.metadata.load_full();
+        let result = match exchange.step(message, image.scram()) {
             Ok(Step::Challenge(bytes)) => return Some((bytes, None)),
             Ok(Step::Done(_, login))
                 if self.mechanism.is_some() && login.principal != self.peer.principal =>
@@ -293,7 +298,9 @@ impl LoginContext {
             exchange.mechanism().name(),
             result.as_ref().map(|(_, login)| login),
         );
-        result.ok().map(|(bytes, login)| (bytes, Some(login)))
+        let (bytes, login) = result.ok()?;
+        let revocation = self.shared.revocations.watch(&login, image.scram());
+        Some((bytes, Some((login, revocation))))
     }
 
     fn report(&self, mechanism: &str, result: Result<&Login, &AuthError>) {

@@ -1,7 +1,8 @@
 //! Ends the sessions of a SCRAM credential when it is deleted (guarantee `access-control`).
 //!
-//! Changing a password ends no session, so that passwords can be rotated while clients run. Each
-//! session has a revocation flag, which stays set even if the user is created again.
+//! Changing a password ends no session, so that passwords can be rotated while clients run. A
+//! credential that is created again is another one, because it has another creation index. Below
+//! feature level 5 it has none, and only a flag tells that this broker has seen the deletion.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +19,8 @@ use ottla_broker::MetadataCache;
 use ottla_security::{Login, Principal};
 use ottla_types::{ScramMechanism, ScramUsers};
 
-type Credential = (Principal, ScramMechanism);
+/// A user's credential, and the metadata index of its creation.
+type Credential = (Principal, ScramMechanism, Option<u64>);
 
 /// Tells whether the credential of some sessions has been deleted.
 pub(crate) struct Revocation {
@@ -49,10 +51,12 @@ impl Revocations {
     }
 
     /// Returns a flag that is set once the login's credential is deleted. Returns `None` if the
-    /// login used no SCRAM credential from the cluster metadata.
-    pub(crate) fn watch(&self, login: &Login) -> Option<Arc<Revocation>> {
+    /// login used no SCRAM credential from `users`, against which it was verified.
+    pub(crate) fn watch(&self, login: &Login, users: &ScramUsers) -> Option<Arc<Revocation>> {
         let proof = login.scram.as_ref().filter(|proof| proof.is_stored)?;
-        let credential = (login.principal.clone(), proof.mechanism);
+        let user = users.users.get(login.principal.name())?;
+        let created = user.created.get(&proof.mechanism).copied();
+        let credential = (login.principal.clone(), proof.mechanism, created);
         // `watch` and `run` both load the image while holding the lock, so that neither acts on an
         // older image than the other has seen.
         let mut flags = self.flags.lock();
@@ -85,7 +89,9 @@ impl Revocations {
     }
 }
 
-fn exists(users: &ScramUsers, (principal, mechanism): &Credential) -> bool {
+fn exists(users: &ScramUsers, (principal, mechanism, created): &Credential) -> bool {
     let user = users.users.get(principal.name());
-    user.is_some_and(|user| user.credentials.contains_key(mechanism))
+    user.is_some_and(|user| {
+        user.credentials.contains_key(mechanism) && user.created.get(mechanism) == created.as_ref()
+    })
 }

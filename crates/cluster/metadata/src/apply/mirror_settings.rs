@@ -63,7 +63,7 @@ impl MetadataDelta<'_> {
                     self.emit(Record::Quotas(QuotaAlteration { entity, values }));
                 }
                 (Setting::User(user), Some(SettingValue::User(value))) => {
-                    self.emit(Record::ScramUser(user.clone(), Some(value.clone())));
+                    self.emit_scram_user(user, Some(value.clone()));
                 }
                 (Setting::User(user), _) => self.emit(Record::ScramUser(user.clone(), None)),
             }

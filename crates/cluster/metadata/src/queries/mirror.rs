@@ -37,7 +37,12 @@ impl Image {
             }
             Setting::Acl(acl) => self.acls.contains(acl).then_some(SettingValue::Acl)?,
             Setting::Quota(entity, kind) => SettingValue::Quota(self.quotas.get(entity, *kind)?),
-            Setting::User(name) => SettingValue::User(self.scram.users.get(name)?.clone()),
+            Setting::User(name) => {
+                let mut user = self.scram.users.get(name)?.clone();
+                // These are indexes of this cluster's metadata, which the source's user lacks.
+                user.created.clear();
+                SettingValue::User(user)
+            }
         })
     }
 }

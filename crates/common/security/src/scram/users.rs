@@ -58,8 +58,7 @@ pub(crate) struct Directory {
 
 impl Directory {
     pub(crate) fn new(properties: &Properties) -> Result<Directory, SettingError> {
-        let mut text = properties.get(KEY).unwrap_or_default();
-        let passwords = std::iter::from_fn(|| parse_entry(&mut text)).filter_map(|(_, fields)| {
+        let passwords = entries(properties).filter_map(|(_, fields)| {
             Some((
                 fields.get("name")?.to_owned(),
                 fields.get("password")?.into(),
@@ -247,6 +246,32 @@ pub fn initial_users(properties: &Properties) -> Result<BTreeMap<String, ScramUs
             .insert(mechanism, credential);
     }
     Ok(users)
+}
+
+/// Returns whether `credential` verifies the login that `ottla.scram.initial.users` gives a user.
+/// The call can take milliseconds of CPU time.
+pub fn is_initial_credential(
+    properties: &Properties,
+    name: &str,
+    mechanism: ScramMechanism,
+    credential: &ScramCredential,
+) -> bool {
+    let named = entries(properties)
+        .filter(|(listed, fields)| *listed == mechanism && fields.get("name") == Some(name));
+    named
+        .last()
+        .is_some_and(|(_, fields)| match fields.get("password") {
+            // A password gets another salt each time it is parsed.
+            Some(password) if fields.get("salt").is_none() => {
+                is_password(mechanism, credential, password)
+            }
+            _ => parse_credential(mechanism, &fields).is_ok_and(|listed| listed == *credential),
+        })
+}
+
+fn entries(properties: &Properties) -> impl Iterator<Item = (ScramMechanism, Properties)> {
+    let mut text = properties.get(KEY).unwrap_or_default();
+    std::iter::from_fn(move || parse_entry(&mut text))
 }
 
 /// Removes one `MECHANISM=[key=value,key="value"]` from the start of `text`.

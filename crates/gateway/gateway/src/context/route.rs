@@ -14,6 +14,7 @@ use ottla_wire::{
 
 use super::{ItemRule, RequestContext};
 use crate::{
+    GatewayConfig,
     connection::{Call, Response},
     outbox::File,
 };
@@ -96,8 +97,13 @@ impl Routes {
 pub trait Administration: Any + Send + Sync {
     fn routes(&self) -> Vec<&'static Route>;
 
-    /// Runs once after the broker is unfenced, before a listener accepts clients.
-    fn prepare<'a>(&'a self, broker: &'a BrokerHandle) -> BoxFuture<'a, ()>;
+    /// Runs after the broker is unfenced, before a listener accepts clients. Runs again when feature
+    /// level 5 is finalized.
+    fn prepare<'a>(
+        &'a self,
+        broker: &'a BrokerHandle,
+        config: &'a GatewayConfig,
+    ) -> BoxFuture<'a, ()>;
 
     /// Creates topics on behalf of the request `cx`, with its client's permissions and quota.
     fn create_topics<'a>(

@@ -75,7 +75,7 @@ impl Acceptor {
         let opened = async {
             let broker = &self.shared.role.parts().broker;
             broker.wait_live().await;
-            self.shared.admin.prepare(broker).await;
+            self.shared.admin.prepare(broker, &self.shared.config).await;
             self.open(socket).await
         };
         let Some(listener) = self.shutdown.run_until_cancelled(opened).await else {

@@ -203,7 +203,7 @@ impl Administration for NoAdministration {
         Vec::new()
     }
 
-    fn prepare<'a>(&'a self, _: &'a BrokerHandle) -> BoxFuture<'a, ()> {
+    fn prepare<'a>(&'a self, _: &'a BrokerHandle, _: &'a GatewayConfig) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 
