@@ -87,6 +87,34 @@ def test_subscribed_partitions_without_a_commit_have_unknown_lag(cluster: OttlaP
     assert values(cluster, unknown, consumergroup=name) == [0]
 
 
+def test_the_lag_in_seconds_includes_a_partition_that_is_read_and_never_committed(
+    cluster: OttlaProcesses, name: str
+) -> None:
+    commit(cluster, name, name, 3)
+    settings = {"bootstrap.servers": cluster.bootstrap, "group.id": name, "enable.auto.commit": False}
+    with closing(Consumer(settings | {"auto.offset.reset": "earliest"})) as consumer:
+        consumer.subscribe([name])
+        until("a record", 30, lambda: consumer.poll(0.1) is not None)
+        expect(cluster, _SECONDS, [_hours(3)], topic=name)
+
+
+def test_without_a_commit_the_lag_in_seconds_counts_new_records_and_not_skipped_ones(
+    cluster: OttlaProcesses, name: str
+) -> None:
+    commit(cluster, name, name, 3)
+    settings = {"bootstrap.servers": cluster.bootstrap, "group.id": name, "enable.auto.commit": False}
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    with closing(Consumer(settings | {"enable.partition.eof": True})) as consumer:
+        consumer.subscribe([name])
+        for _ in range(3):
+            until("the end of a partition", 30, lambda: consumer.poll(0.1) is not None)
+        expect(cluster, "ottla_consumergroup_unknown_lag_partitions", [2], consumergroup=name)
+        assert values(cluster, _SECONDS, topic=name) == [0]
+        producer.produce(name, b"value", partition=1)
+        assert producer.flush(30) == 0
+        until("a lag", 20, lambda: 1 < max(values(cluster, _SECONDS, topic=name), default=0) < 60)
+
+
 def test_a_transaction_marker_does_not_count_for_the_lag_in_seconds(cluster: OttlaProcesses, name: str) -> None:
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name})
     producer.init_transactions(30)

@@ -19,6 +19,7 @@ mod refusals;
 mod sessions;
 mod stalls;
 mod text;
+mod uncommitted;
 
 use ottla_stats::Diagnosis;
 use ottla_types::GroupStatus;
@@ -28,6 +29,7 @@ pub(crate) use self::{
     evidence::{Evidence, Surroundings},
     history::History,
     measured::{Group, Partition},
+    uncommitted::unconsumed,
 };
 
 /// The rules in the order of precedence. A cause comes before the causes that it can look like: a

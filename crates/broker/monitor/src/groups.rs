@@ -220,8 +220,7 @@ fn partitions(group: &CommittedGroup, image: &Image) -> Vec<PartitionLag> {
                 topic: Arc::clone(&topic),
                 partition: index.0,
                 committed: Some(committed),
-                high_watermark: None,
-                lag: None,
+                ..PartitionLag::default()
             })
     });
     rows.collect()
@@ -298,6 +297,15 @@ pub(crate) fn diagnosed_partitions(
     rows.filter_map(partition).collect()
 }
 
+/// Sets how long records have waited in a partition without a committed offset.
+pub(crate) fn set_uncommitted_seconds(group: &mut GroupLag, partition: &Partition, seconds: f64) {
+    let wanted = (&partition.topic, partition.id.partition.get());
+    let rows = &mut group.partitions;
+    if let Ok(at) = rows.binary_search_by(|row| (&row.topic, row.partition).cmp(&wanted)) {
+        rows[at].uncommitted_seconds = seconds;
+    }
+}
+
 /// Sets a group's history to `earlier` plus its current lag. The current lag is skipped if it is
 /// unknown for any partition with a committed offset.
 pub(crate) fn extend_history(group: &mut GroupLag, mut earlier: Vec<LagSample>, time_ms: i64) {
@@ -323,13 +331,9 @@ fn position(partition: &PartitionLag, image: &Image) -> Option<Position> {
 }
 
 fn lag(committed: i64, backlog: &Backlog, now_ms: i64) -> Lag {
-    // A negative timestamp means that the producer set none.
-    let timestamp = backlog
-        .timestamp
-        .filter(|timestamp| (0..now_ms).contains(timestamp));
     Lag {
         records: u64::try_from(backlog.high_watermark.get().saturating_sub(committed)).unwrap_or(0),
-        seconds: timestamp.map_or(0.0, |timestamp| (now_ms - timestamp) as f64 / 1000.0),
+        seconds: backlog.age_seconds(now_ms),
     }
 }
 

@@ -69,6 +69,15 @@ pub(crate) struct Backlog {
     pub(crate) timestamp: Option<i64>,
 }
 
+impl Backlog {
+    /// Returns the age of the first batch, or 0 if there is none.
+    pub(crate) fn age_seconds(&self, now_ms: i64) -> f64 {
+        // A negative timestamp means that the producer set none.
+        let timestamp = self.timestamp.filter(|at| (0..now_ms).contains(at));
+        timestamp.map_or(0.0, |at| (now_ms - at) as f64 / 1000.0)
+    }
+}
+
 /// The offsets of partitions and groups, of one broker or of all.
 #[derive(Debug, Default)]
 pub struct Offsets {
@@ -216,6 +225,7 @@ fn encode_group((id, group): (String, GroupLag)) -> proto::Group {
         committed: row.committed.unwrap_or(NO_OFFSET),
         high_watermark: row.high_watermark,
         lag: row.lag.map(lag),
+        uncommitted_seconds: row.uncommitted_seconds,
     });
     let (uncommitted, partitions) = rows.partition(|row| row.committed == NO_OFFSET);
     proto::Group {
@@ -287,6 +297,7 @@ fn decode_group(mut group: proto::Group) -> (String, GroupLag) {
             committed: (row.committed != NO_OFFSET).then_some(row.committed),
             high_watermark: row.high_watermark,
             lag: row.lag.map(lag),
+            uncommitted_seconds: row.uncommitted_seconds,
         }),
         history: map(group.history, |sample| LagSample {
             time_ms: sample.time_ms,
@@ -339,6 +350,7 @@ mod tests {
             committed: known.then_some(0),
             high_watermark: known.then_some(0),
             lag: known.then(Lag::default),
+            uncommitted_seconds: if known { 0.0 } else { 1.5 },
         };
         let backlog = |timestamp| Backlog {
             log_start_offset: Offset::saturating(1),

@@ -44,6 +44,9 @@ pub struct PartitionLag {
     pub high_watermark: Option<i64>,
     /// The lag, or `None` if no leader responded, or if there are records but no committed offset.
     pub lag: Option<Lag>,
+    /// Without a committed offset: how long a record that the group has not skipped is known to have
+    /// waited. Otherwise 0.
+    pub uncommitted_seconds: f64,
 }
 
 /// A group's state, with its lag in total, by partition and over time.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use ottla_coordinator::MemberState;
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
-use super::measured::Partition;
+use super::{measured::Partition, uncommitted::Unconsumed};
 
 /// How long nothing must have happened before a consumer counts as stalled. It is six times the
 /// default `auto.commit.interval.ms`.
@@ -29,6 +29,8 @@ pub(crate) struct History {
     pub(super) rebalance_timeout_ms: Option<u64>,
     /// The number of partitions, and the sum of their leader epochs.
     leaderships: (usize, i64),
+    /// The sum of the hashes of the topics' names.
+    topics: u64,
     pub(super) tracks: BTreeMap<PartitionId, Track>,
     /// The members that a rebalance waits for: in which generation, and since when.
     pub(super) awaited: BTreeMap<String, (i32, MonotonicMs)>,
@@ -48,8 +50,11 @@ pub(super) struct Track {
     pub(super) unstable_since: Option<MonotonicMs>,
     /// Oldest first. A sample that equals the previous one is left out.
     pub(super) samples: VecDeque<Sample>,
+    /// Has a meaning only while there is no committed offset.
+    pub(super) unconsumed: Unconsumed,
     state: State,
     last_stable_offset: Option<Offset>,
+    high_watermark: Option<Offset>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,8 +120,12 @@ impl History {
                 self.awaited.insert(member.member_id.clone(), wait);
             }
         }
+        let topics = partitions.chunk_by(|a, b| a.topic == b.topic);
+        let names = topics.clone().map(|topic| hash(&topic[0].topic));
+        let names = names.fold(0, u64::wrapping_add);
+        let has_same_topics = std::mem::replace(&mut self.topics, names) == names;
         let mut earlier = std::mem::take(&mut self.tracks);
-        for topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
+        for topic in topics {
             let ends = topic.iter().filter_map(Partition::end);
             let topic_end = ends.fold(0, i64::saturating_add);
             for partition in topic.iter().filter(|partition| !partition.is_caught_up()) {
@@ -126,13 +135,25 @@ impl History {
                     member: owners.get(&partition.id).copied(),
                 };
                 let track = earlier.remove(&partition.id);
-                let mut track = track.unwrap_or_else(|| Track::new(now, state.clone(), !is_first));
+                let mut track = track.unwrap_or_else(|| Track {
+                    // At the last measurement, the partition had no records or did not exist.
+                    high_watermark: (has_same_topics && partition.has_records())
+                        .then_some(Offset::ZERO),
+                    ..Track::new(now, state.clone(), !is_first)
+                });
                 track.update(now, state, partition, topic_end);
                 if track.moved_at == Some(now) && track.is_behind(now) {
                     self.busy_at = Some(now);
                 }
                 self.tracks.insert(partition.id, track);
             }
+        }
+    }
+
+    /// Remembers a finding for later measurements, when the fetches behind it may be forgotten.
+    pub(crate) fn set_unconsumed(&mut self, id: PartitionId, unconsumed: Unconsumed) {
+        if let Some(track) = self.tracks.get_mut(&id) {
+            track.unconsumed = unconsumed;
         }
     }
 }
@@ -150,8 +171,10 @@ impl Track {
             unchanged_since: now,
             unstable_since: None,
             samples: VecDeque::new(),
+            unconsumed: Unconsumed::NoneKnown,
             state,
             last_stable_offset: None,
+            high_watermark: None,
         }
     }
 
@@ -165,6 +188,13 @@ impl Track {
         let Some(backlog) = partition.backlog else {
             return;
         };
+        let earlier_end = self.high_watermark.replace(backlog.high_watermark);
+        let has_grown = earlier_end.is_some_and(|end| end < backlog.high_watermark);
+        if partition.committed.is_some() {
+            self.unconsumed = Unconsumed::NoneKnown;
+        } else if has_grown && self.unconsumed == Unconsumed::NoneKnown {
+            self.unconsumed = Unconsumed::Since(now);
+        }
         let stable =
             Some(backlog.last_stable_offset).filter(|offset| *offset < backlog.high_watermark);
         if std::mem::replace(&mut self.last_stable_offset, stable) != stable {

@@ -158,6 +158,77 @@ impl World {
     }
 }
 
+impl World {
+    /// Measures the partition beside one that has a committed offset, and returns its lag in seconds.
+    /// Its first record is an hour old.
+    fn uncommitted_seconds(&mut self) -> f64 {
+        let connections = self.log.select(|connection| Some(connection.clone()));
+        let other = Partition {
+            id: partition_id(&[7; 16], 1).unwrap(),
+            committed: Some(0),
+            ..self.partition.clone()
+        };
+        let partitions = [self.partition.clone(), other];
+        let now = self.log.now();
+        self.history.update(now, &partitions, self.group.members());
+        let surroundings = Surroundings {
+            clients: &Clients::new(&connections[self.lost_connections.end..]),
+            is_complete: true,
+            topic_exists: &|_| true,
+        };
+        let group = Some(&self.group);
+        let evidence = Evidence::new("g", group, &partitions, &self.history, surroundings);
+        let found = unconsumed(&evidence).first().map(|(_, found)| *found);
+        let found = found.unwrap_or_default();
+        self.history.set_unconsumed(id(), found);
+        self.log.advance(STEP);
+        found.seconds(&self.partition, now, 3_600_000).round()
+    }
+
+    fn append(&mut self) {
+        let backlog = self.partition.backlog.as_mut().unwrap();
+        backlog.high_watermark = backlog.high_watermark.next();
+        backlog.last_stable_offset = backlog.high_watermark;
+    }
+}
+
+#[test]
+fn without_a_commit_a_consumer_that_began_at_the_start_owes_all_records() {
+    let mut world = World::new();
+    let member = world.join(JAVA);
+    assert_eq!([(); 2].map(|()| world.uncommitted_seconds()), [0.0; 2]);
+    fetch(&member, 0);
+    assert_eq!(world.uncommitted_seconds(), 3_600.0);
+    world.lost_connections = 0..1;
+    assert_eq!(world.uncommitted_seconds(), 3_600.0);
+    world.commit(&member, 1);
+    assert_eq!(world.uncommitted_seconds(), 0.0);
+}
+
+#[test]
+fn without_a_commit_a_consumer_that_began_at_the_end_owes_only_later_records() {
+    let mut world = World::new();
+    let member = world.join(JAVA);
+    fetch(&member, 1_000);
+    assert_eq!([(); 2].map(|()| world.uncommitted_seconds()), [0.0; 2]);
+    world.append();
+    let seconds = [(); 3].map(|()| world.uncommitted_seconds());
+    assert_eq!(seconds, [0.0, 5.0, 10.0]);
+}
+
+#[test]
+fn the_first_records_of_a_partition_wait_unless_its_consumer_begins_after_them() {
+    let mut world = World::new();
+    let member = world.join(JAVA);
+    let filled = world.partition.backlog;
+    world.partition.backlog.as_mut().unwrap().timestamp = None;
+    assert_eq!(world.uncommitted_seconds(), 0.0);
+    world.partition.backlog = filled;
+    assert_eq!([(); 2].map(|()| world.uncommitted_seconds()), [0.0, 5.0]);
+    fetch(&member, 1_000);
+    assert_eq!(world.uncommitted_seconds(), 0.0);
+}
+
 const UNKNOWN: Verdict = (GroupStatus::Unknown, None);
 const HANGS: Verdict = (GroupStatus::Stuck, Some(Cause::SlowHandler));
 

@@ -16,7 +16,8 @@ use ottla_types::MonotonicMs;
 use super::Monitor;
 use crate::{
     activity::{Connection, MemberSession},
-    diagnosis::{Clients, Evidence, Group, History, Surroundings, diagnose},
+    clock::wall_ms,
+    diagnosis::{Clients, Evidence, Group, History, Surroundings, diagnose, unconsumed},
     groups::{self, Scanned},
     protocol::{
         Backlog, Position, Query,
@@ -216,8 +217,8 @@ impl Monitor {
 }
 
 impl Observed {
-    /// Adds the measurement to the groups' histories, and sets their diagnoses. `interval` is the time
-    /// between periodic measurements.
+    /// Adds the measurement to the groups' histories, and sets their diagnoses and what they show
+    /// about partitions without a committed offset. `interval` is the time between periodic measurements.
     pub(super) fn diagnose(
         &self,
         scanned: &mut Scanned,
@@ -243,7 +244,16 @@ impl Observed {
             };
             let evidence = Evidence::new(id, Some(group), &partitions, &history, surroundings);
             lag.diagnosis = diagnose(&evidence).unwrap_or_default();
-            if evidence.has_sessions() && tracked.admits(&group.owner, history.len()) {
+            let has_sessions = evidence.has_sessions();
+            let findings = unconsumed(&evidence).into_iter().map(|(partition, found)| {
+                let seconds = found.seconds(partition, self.now, wall_ms());
+                groups::set_uncommitted_seconds(lag, partition, seconds);
+                (partition.id, found)
+            });
+            for (id, found) in Vec::from_iter(findings) {
+                history.set_unconsumed(id, found);
+            }
+            if has_sessions && tracked.admits(&group.owner, history.len()) {
                 tracked.charge(&group.owner, history.len());
                 histories.insert(id.clone(), history);
             }

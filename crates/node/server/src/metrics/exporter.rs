@@ -9,7 +9,7 @@ use std::{fmt, sync::Arc};
 use ottla_broker::cluster_job_broker;
 use ottla_metadata::{BrokerRecord, Image, PartitionRecord};
 use ottla_monitor::Offsets;
-use ottla_stats::Lag;
+use ottla_stats::{Lag, PartitionLag};
 use ottla_types::{BrokerId, Offset, PartitionId};
 
 use super::{
@@ -38,9 +38,9 @@ struct TopicSums {
     committed: Option<f64>,
     /// The total lag; `None` if the lag of any partition is unknown.
     lag: Option<Lag>,
-    /// The lag of only the partitions with a committed offset. Alerts use this lag in seconds, so
-    /// an idle partition that never gets a commit must not make it unknown.
-    committed_lag: Option<Lag>,
+    /// The highest lag in seconds. Alerts use it, so an idle partition that never gets a commit must
+    /// not make it unknown.
+    seconds: Option<f64>,
 }
 
 impl Exporter {
@@ -145,7 +145,6 @@ impl Exporter {
                 .partitions
                 .chunk_by(|a, b| a.topic == b.topic)
                 .map(move |rows| {
-                    let committed = || rows.iter().filter(|row| row.committed.is_some());
                     let offsets = rows.iter().filter_map(|row| Some(row.committed? as f64));
                     let topic = self.image.topic(&rows[0].topic);
                     let is_whole = lists_all
@@ -153,7 +152,7 @@ impl Exporter {
                     let sums = TopicSums {
                         committed: offsets.reduce(|sum, offset| sum + offset),
                         lag: rows.iter().map(|row| row.lag.filter(|_| is_whole)).sum(),
-                        committed_lag: committed().next().and(committed().map(|row| row.lag).sum()),
+                        seconds: lag_seconds(rows),
                     };
                     (Labels::topic(&rows[0].topic).group(id), sums)
                 })
@@ -163,7 +162,7 @@ impl Exporter {
                 "Sum of a group's committed offsets in a topic.";
             "kafka_consumergroup_lag_sum" = sums.lag.map(|lag| lag.records as f64),
                 "Sum of a group's lag in a topic, in offsets.";
-            "ottla_consumergroup_lag_seconds" = sums.committed_lag.map(|lag| lag.seconds),
+            "ottla_consumergroup_lag_seconds" = sums.seconds,
                 "Highest age of a group's first unconsumed batch in the partitions of a topic.";
         }?;
         let partitions = groups().flat_map(|(id, group)| {
@@ -186,6 +185,21 @@ impl Exporter {
                 "Age of a group's first unconsumed batch in a partition.";
         }
     }
+}
+
+/// Returns the highest lag in seconds in the partitions of a topic. `None` if it is unknown for a
+/// committed offset, or if there is neither such an offset nor a record that is known to wait.
+fn lag_seconds(rows: &[PartitionLag]) -> Option<f64> {
+    let mut highest = None;
+    for row in rows {
+        let seconds = match row.committed {
+            Some(_) => row.lag?.seconds,
+            None if row.uncommitted_seconds > 0.0 => row.uncommitted_seconds,
+            None => continue,
+        };
+        highest = Some(seconds.max(highest.unwrap_or(0.0)));
+    }
+    highest
 }
 
 /// Returns the first advertised address that is not the one for replication, or else that one.
