@@ -280,12 +280,14 @@ def test_restoring_an_incomplete_restore_point_splits_a_transaction_only_if_enab
     site = rig.start(BACKUP)
     debits, plain, producer = Topic(site), Topic(site), Producer(site, V2).start()
     credits = Topic(site, {"min.insync.replicas": "1"}, replicas=[3])
+    positions = Topic(site, {"cleanup.policy": "compact"})
 
     def transfer(value: str) -> None:
         producer.send(debits, value)
         producer.send(credits, value)
         producer.commit()
         credits.wait_stable()
+        positions.append(value)
 
     def incomplete() -> int:
         return sum(name.endswith("-incomplete") for name in rig.store.names("points/"))
@@ -303,4 +305,5 @@ def test_restoring_an_incomplete_restore_point_splits_a_transaction_only_if_enab
     for consent, expected in {"incomplete": ["early"], "inconsistent": ["early", "late"]}.items():
         restored = rig.start(rig.restoring("read-only") | {f"ottla.restore.{consent}.enable": "true"})
         assert (debits.at(restored).read(), credits.at(restored).read()) == (expected, ["early"])
+        assert positions.at(restored).read() == expected, "a position must not be ahead of its output"
         assert plain.at(restored).keys() == keys

@@ -415,6 +415,21 @@ def test_a_stuck_mirror_topic_delays_only_partitions_that_share_transactions_wit
     assert {it["topic"] for it in here.cli.json("stray list")} >= {early.topic, late.topic}
 
 
+def test_a_position_in_a_compacted_topic_is_not_ahead_of_its_stuck_output(source: Site, rig: Rig) -> None:
+    plain, output, positions = Topic(source), Topic(source), Topic(source, {"cleanup.policy": "compact"})
+    positions.append("input=0")
+    mirror = Mirror(source, here := rig.start(brokers=1), plain, output, positions).wait()
+    plain.at(here).configure(TIERED)
+    _hold_cut(mirror, output)
+    output.append("result")
+    positions.append("input=1")
+    plain.fill(2500)
+    # Uploads to the bucket stop at the consistent cut.
+    until("the upload", lambda: plain.at(here).offset(LATEST_TIERED) >= 1_999)
+    mirror.promote("--force")
+    assert (output.at(here).read(), positions.at(here).read()) == ([], ["input=0"])
+
+
 def test_a_share_group_that_read_records_truncated_by_a_forced_promotion_skips_no_new_record(
     source: Site, here: Site
 ) -> None:

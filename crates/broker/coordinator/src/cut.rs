@@ -160,8 +160,7 @@ impl<P: Clone + Ord> Ties<P> {
     /// `partitions` are ignored.
     ///
     /// Applications without transactions also keep their positions in compacted topics, so those
-    /// topics wait for every partition that is catching up. They do not wait for a partition that
-    /// needs an operator, because most compacted topics hold other data.
+    /// topics wait for every partition. A position ahead of its output would lose that output.
     pub fn plan<'a>(
         &self,
         partitions: &'a BTreeMap<P, Candidate>,
@@ -174,7 +173,7 @@ impl<P: Clone + Ord> Ties<P> {
         };
         let tables_wait = partitions
             .values()
-            .any(|partition| partition.reach == Reach::Behind);
+            .any(|partition| partition.reach != Reach::Reached);
         let alone = |id: &P, partition: &Candidate| {
             let is_tied = self.in_transactions.contains(id);
             let is_reached = partition.reach == Reach::Reached;
@@ -305,12 +304,12 @@ mod tests {
     fn a_lagging_partition_holds_back_only_the_partitions_that_depend_on_it() {
         for (lacking, reach, expected) in [
             ("table", Reach::Stuck, "groups table"),
-            ("debits", Reach::Stuck, "credits debits groups log1"),
+            ("debits", Reach::Stuck, "credits debits groups log1 table"),
             ("debits", Reach::Behind, "credits debits groups log1 table"),
             (
                 "events",
                 Reach::Stuck,
-                "counter counts events:Partway groups log2",
+                "counter counts events:Partway groups log2 table",
             ),
             (
                 "schemas",

@@ -12,7 +12,7 @@ use ottla_coordinator::{
     partition_for_group,
     transaction::TxnMetadata,
 };
-use ottla_metadata::{Image, PointId};
+use ottla_metadata::{ConfigResource, Image, PointId};
 use ottla_types::{Offset, PartitionId, PartitionIndex};
 
 use super::{coordinators, records};
@@ -87,11 +87,9 @@ async fn held_back(
         } else {
             Reach::Reached
         };
-        // Compacted partitions need no special care, because each restore point has them in a
-        // state that once existed.
         let candidate = Candidate {
             step: step_of(image, id),
-            is_compacted: false,
+            is_compacted: is_compacted(image, id),
             reach,
         };
         (id, candidate)
@@ -212,6 +210,21 @@ fn compacted_since(
 fn step_of(image: &Image, id: PartitionId) -> Step {
     let topic = image.topic_name(id.topic_id).unwrap_or_default();
     Step::of(topic, image.internal_topics.contains_key(topic))
+}
+
+/// Returns whether the topic's config, or else a default of the original cluster, compacts it.
+fn is_compacted(image: &Image, id: PartitionId) -> bool {
+    let configs = image.topic_configs(image.topic_name(id.topic_id).unwrap_or_default());
+    if let Some(policy) = configs.as_ref().and_then(|all| all.get("cleanup.policy")) {
+        return policy.contains("compact");
+    }
+    let brokers = image.brokers.keys();
+    let of_brokers =
+        brokers.flat_map(|id| [ConfigResource::Broker(*id), ConfigResource::BrokerFile(*id)]);
+    let defaults = of_brokers.chain([ConfigResource::ClusterDefault]);
+    defaults
+        .filter_map(|resource| image.configs_of(&resource)?.get("log.cleanup.policy"))
+        .any(|policy| policy.contains("compact"))
 }
 
 fn coordinator_of(image: &Image, topic: StateTopic, key: &str) -> Option<PartitionId> {
