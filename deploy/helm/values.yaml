@@ -62,6 +62,12 @@ external:
   # Allows external access without SASL. Anyone who can connect may then do everything.
   allowAnonymous: false
 
+networkPolicy:
+  # Closes the inter-broker and controller ports to other pods. The cluster's network plugin must enforce policies.
+  enabled: true
+  # Who may reach the Kafka, external, console and registry ports, as in a policy's `from`. Default: everyone.
+  clients: []
+
 schemaRegistry:
   enabled: false
 

@@ -96,6 +96,51 @@ def test_invalid_helm_values_are_refused_with_the_reason(
     assert not release.request("GET", "services")["items"]
 
 
+def _open_ports(release: Release, labels: dict[str, str]) -> set[int]:
+    """Returns the brokers' ports that the chart's policy opens to a pod of their namespace."""
+    policy = release.request("GET", "networkpolicies/kafka-nodes", group="networking.k8s.io")["spec"]
+    pod = release.stateful_set()["spec"]["template"]
+    assert policy["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    assert policy["policyTypes"] == ["Ingress"]
+    every = [{"port": port["containerPort"]} for port in pod["spec"]["containers"][0]["ports"]]
+    return {
+        port["port"] for rule in policy["ingress"] for port in rule.get("ports", every)
+        if "from" not in rule
+        or any(peer["podSelector"]["matchLabels"].items() <= labels.items() for peer in rule["from"])
+    }
+
+
+def test_only_the_releases_pods_reach_the_ports_between_nodes(release: Release) -> None:
+    release.apply(networkPolicy=None)  # As after `helm upgrade --reuse-values` from a chart without the value.
+    broker = release.stateful_set()["spec"]["template"]["metadata"]["labels"]
+    hook = release.run("helm", "get", "hooks", "kafka")
+    job = json.loads(release.run("kubectl", "create", "--dry-run=client", "--output=json", "--filename=-", stdin=hook))
+    for own in (broker, job["spec"]["template"]["metadata"]["labels"]):
+        assert _open_ports(release, own) >= {9091, 9093}
+    for other in ({}, broker | {"app.kubernetes.io/instance": "other"}):
+        assert _open_ports(release, other) == {8080, 9092}
+
+    release.apply(
+        "--no-hooks", schemaRegistry={"enabled": True}, external={"type": "NodePort", "allowAnonymous": True},
+        networkPolicy={"clients": [{"podSelector": {"matchLabels": {"app": "shop"}}}]},
+    )
+    assert (_open_ports(release, {"app": "shop"}), _open_ports(release, {})) == ({8080, 8081, 9092, 9094}, set())
+    release.apply("--no-hooks", networkPolicy={"enabled": False})
+    assert not release.request("GET", "networkpolicies", group="networking.k8s.io")["items"]
+
+
+def test_the_charts_network_policy_does_not_undo_another_one(release: Release) -> None:
+    def add(name: str, **spec: object) -> None:
+        release.request("POST", "networkpolicies", {"metadata": {"name": name}, "spec": spec}, "networking.k8s.io")
+
+    add("of-others", podSelector={"matchLabels": {"app": "shop"}})
+    add("outgoing", podSelector={}, policyTypes=["Egress"])
+    release.apply("--dry-run=server")
+    add("deny-all", podSelector={})
+    release.apply(refusal="the NetworkPolicy deny-all may restrict")
+    release.apply(networkPolicy={"clients": [{"namespaceSelector": {}}]})
+
+
 def test_a_helm_upgrade_cannot_change_settings_that_all_nodes_must_share(release: Release) -> None:
     release.apply(replicas=5)
     for change in ({"controllers": 5}, {"clusterDomain": "other"}, {"tls": {"secret": "tls"}}):
