@@ -1,7 +1,7 @@
 # The cluster of docker-compose.yml with TLS, SCRAM and ACLs on every port:
 #
 #     ./up.sh -f docker-compose.secure.yml
-#     docker compose -f docker-compose.secure.yml run --rm -T credentials > client.properties
+#     (umask 077 && docker compose -f docker-compose.secure.yml run --rm -T credentials > client.properties)
 #     ottla topic list --command-config client.properties
 #
 # The `credentials` service generates a certificate authority and passwords once. Each of its runs prints the client

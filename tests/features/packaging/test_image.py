@@ -140,6 +140,20 @@ def test_data_survives_when_a_volume_is_mounted_elsewhere_or_an_empty_one_is_add
     )
 
 
+def test_a_volume_that_would_get_no_data_stops_the_node(project: Make, tmp_path: Path) -> None:
+    mount = "${HOST_DIRECTORY}:/data"
+    assert "KAFKA_LOG_DIRS=/data" in project(single(mount)).up().refusal()
+    files = written(project(single(mount, environment={"KAFKA_LOG_DIRS": "/data"})))
+    files.down()
+    assert "KAFKA_LOG_DIRS=/data" in project(single(mount)).up().refusal(), "the volume holds the node's data"
+    assert_kept(project(single(mount, environment={"KAFKA_LOG_DIRS": "/data"})))
+
+
+def test_a_node_without_a_data_volume_may_mount_other_directories(project: Make, tmp_path: Path) -> None:
+    (tmp_path / "host/create-topics.sh").touch()
+    project(single("${HOST_DIRECTORY}:/scripts", "one:/var/log/kafka", "two:/data:ro")).up().wait_ready()
+
+
 def test_a_volume_that_is_added_later_does_not_hide_the_data(project: Make) -> None:
     written(project(single()))
     files = project(single(f"one:{CP}")).up()

@@ -9,7 +9,7 @@ import pytest
 import requests
 
 from features.security import grpc
-from features.security.identity_provider import AUDIENCE, IdentityProvider
+from features.security.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 from harness import containers, http
 from harness.cli import Cli
 from harness.codec import Client
@@ -145,6 +145,7 @@ def test_a_console_session_from_an_oauth_token_ends_after_connections_max_reauth
         "listener.name.plaintext.sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER",
         "listener.name.plaintext.oauthbearer.connections.max.reauth.ms": "1000",
         "sasl.oauthbearer.jwks.endpoint.url": provider.jwks.as_uri(), "sasl.oauthbearer.expected.audience": AUDIENCE,
+        "sasl.oauthbearer.expected.issuer": ISSUER,
     }, brokers=1)
     with requests.Session() as session:
         response = session.post(_url(cluster, "login"), {"token": provider.token()}, allow_redirects=False)

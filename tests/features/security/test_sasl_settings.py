@@ -7,7 +7,7 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import ScramMechanism, UserScramCredentialDeletion
 
-from features.security.identity_provider import AUDIENCE, IdentityProvider
+from features.security.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 from features.security.listeners import AUTHENTICATION_FAILED, PASSWORD, Listeners, upsertion
 from harness.cli import Cli
 from harness.ottla import Launch, OttlaProcesses
@@ -120,7 +120,7 @@ def test_oauth_signing_keys_are_fetched_and_rotated(start_cluster: Callable[...,
     with provider.serve(pki.issue("provider")) as url:
         start_cluster(listeners.settings | {
             "sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url": url,
-            "sasl.oauthbearer.expected.audience": AUDIENCE,
+            "sasl.oauthbearer.expected.audience": AUDIENCE, "sasl.oauthbearer.expected.issuer": ISSUER,
             "listener.name.client.oauthbearer.sasl.jaas.config": jaas("OAUTHBEARER", **pki.settings()),
         }, brokers=1)
         assert Producer({

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_access::{Authorizer, Burst};
 
-use crate::{error::ConfigError, statics::StaticConfig, text::parse_bool};
+use crate::{error::ConfigError, sources::Site, statics::StaticConfig, text::parse_bool};
 
 const CLASS: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
@@ -67,11 +67,24 @@ pub(crate) fn authorizer(statics: &StaticConfig) -> Result<Option<Authorizer>, C
     }))
 }
 
-/// Returns a warning if the authorizer is configured but not enabled.
-pub(crate) fn unused_settings(statics: &StaticConfig) -> Option<String> {
-    let key = [SUPER_USERS, ALLOW_IF_NO_ACL]
+/// Fails if super users are named but the authorizer is not enabled, so that every client would be
+/// one. In the image that is only a warning, because many compose files for Kafka have such a line.
+/// `allow.everyone.if.no.acl.found` alone gets the warning too: tools that list every default set it.
+pub(crate) fn check_unused(
+    statics: &StaticConfig,
+    site: &Site,
+) -> Result<Option<String>, ConfigError> {
+    let is_set = |key: &&str| statics.non_empty(key).is_some();
+    let reason = format!("has no effect without {CLASS}: every client may do everything");
+    match [CLASS, SUPER_USERS, ALLOW_IF_NO_ACL]
         .into_iter()
-        .find(|key| statics.non_empty(key).is_some())?;
-    let warning = format!("{key} has no effect without {CLASS}: every client may do everything");
-    statics.non_empty(CLASS).is_none().then_some(warning)
+        .find(is_set)
+    {
+        None | Some(CLASS) => Ok(None),
+        Some(SUPER_USERS) if *site != Site::Image => {
+            let remedy = format!("Set {CLASS}={STANDARD_AUTHORIZER}, or remove this key");
+            Err(statics.error(SUPER_USERS, format!("{reason}. {remedy}")))
+        }
+        Some(key) => Ok(Some(format!("{key} {reason}"))),
+    }
 }

@@ -23,7 +23,8 @@ environment, then the file, then the default. For keys that affect durability or
   A secured node reads the security settings of [one image](../guide/docker.md#security) only.
   Without `listeners`, the ports of `KAFKA_ADVERTISED_LISTENERS` are bound on every interface.
 - An invalid value stops the start. An unknown or removed key gets a warning with the nearest known
-  key; it is an error if it starts with `ottla.` or looks like a misspelt security key.
+  key; it is an error if it starts with `ottla.` or looks like a misspelt security key. A file that
+  sets nothing is an error too. `ottla server --check` finds these errors without starting the node.
 - Addresses bind as on the JVM: a host name prefers its IPv4 address, and an empty host or `0.0.0.0`
   accepts both IPv4 and IPv6. An empty host is advertised as the machine's name, fully qualified if
   `/etc/hosts` says how. Unlike Kafka, a client listener on `localhost` also accepts `::1`.
@@ -65,7 +66,7 @@ No format step is needed. A quorum forms once all of its controllers are running
 | a broker with `controller.quorum.bootstrap.servers` | The broker finds the active controller through any of them. |
 | several bootstrap servers on a controller | These are the voters, so every controller needs the same, complete list. At its first start the node waits for each address to report its node id, and stores the ids. To change the id at an address, use `controller.quorum.voters`. |
 | one bootstrap server on a controller, as in Kafka's stock file | A quorum of one, if the address is the node's own and either `node.id=1` or the directory was formatted with `--standalone`. Other nodes refuse to start, so copies of one file cannot form several clusters. |
-| no role, quorum or ZooKeeper key | A single node, by default node 1 on `localhost:9092`. It refuses a directory of a larger cluster. |
+| no role, quorum or ZooKeeper key | A single node, by default node 1 on `localhost:9092`, which outside the image only this machine can reach. It refuses a directory of a larger cluster. Without `listeners`, it also refuses a directory that was served with TLS or SASL. |
 | a `zookeeper.*` key without `process.roles` | A single node, [if it is the only broker](../guide/docker.md#files-with-zookeeper). Otherwise it refuses to start and prints the lines to use instead. |
 ";
 

@@ -104,12 +104,10 @@ impl ServerConfig {
     /// Returns [`ServerConfig::security_properties`], overridden by the broker's dynamic TLS
     /// configs.
     pub fn tls_properties(&self, dynamic_broker: &BTreeMap<String, String>) -> Properties {
-        let statics = self.statics.iter();
         let dynamic = dynamic_broker
             .iter()
             .filter(|(name, _)| self.update_of(name) == Update::Tls);
-        statics
-            .map(|(name, setting)| (name, setting.value.as_str()))
+        self.effective_settings()
             .chain(dynamic.map(|(name, value)| (name.as_str(), value.trim())))
             .collect()
     }

@@ -3,9 +3,11 @@
 use ottla_security::SecurityProtocol;
 
 use crate::{
-    listeners::parse_listener,
+    error::ConfigError,
+    listeners::{parse_address, parse_listener},
     protocols::{self, PROTOCOL_MAP},
     quorum::{BOOTSTRAP_SERVERS, VOTERS},
+    sources::Site,
     statics::{Origin, StaticConfig},
     tables::broker_key,
     text::split_list,
@@ -38,6 +40,47 @@ pub(crate) fn listeners(statics: &mut StaticConfig) {
     if statics.explicit("listeners").is_none() && !listeners.is_empty() {
         statics.imply("listeners", listeners.join(","));
     }
+}
+
+/// Outside the image, keeps a single node on loopback if none of its Kafka addresses names a host. The
+/// default `http.listener` follows the Kafka listener. Returns a note of it.
+pub(crate) fn loopback(statics: &mut StaticConfig, site: &Site) -> Option<String> {
+    if *site == Site::Image || statics.non_empty("advertised.listeners").is_some() {
+        return None;
+    }
+    // A configuration for ZooKeeper mode may have implied a port or a host.
+    let (name, host, port) = parse_listener(statics.value("listeners")?).ok()?;
+    if !host.is_empty() {
+        return None;
+    }
+    statics.imply("listeners", format!("{name}://localhost:{port}"));
+    for key in ["http.listener", "ottla.schema.registry.listener"] {
+        if let Some(setting) = statics.settings.get_mut(key)
+            && let Ok((host, port)) = parse_address(&setting.value)
+            && host.is_empty()
+        {
+            setting.value = format!("localhost:{port}");
+        }
+    }
+    Some("no listeners are configured: serving only this machine, on localhost".to_owned())
+}
+
+/// Puts the default log directory of a user into the home directory. `XDG_DATA_HOME` is not read: a
+/// shell and a service manager often disagree on it, and the node would start without its data.
+pub(crate) fn log_dir(statics: &mut StaticConfig, site: &Site) -> Result<(), ConfigError> {
+    let Site::User(home) = site else {
+        return Ok(());
+    };
+    if statics.non_empty("log.dirs").is_some() || statics.explicit("log.dir").is_some() {
+        return Ok(());
+    }
+    let dir = home.join(".local/share/ottla");
+    let Some(text) = dir.to_str().filter(|text| !text.contains(',')) else {
+        let reason = format!("must be set, because a list cannot name {}", dir.display());
+        return Err(ConfigError::without_value("log.dirs", reason));
+    };
+    statics.imply("log.dir", text);
+    Ok(())
 }
 
 /// Makes the node a broker with a private controller on a free loopback port.

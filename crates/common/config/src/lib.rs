@@ -18,6 +18,7 @@
 //!
 //! # Invariants
 //! * Every [`ServerConfig`] is valid: its values were checked individually and in combination.
+//! * No missing setting opens a node to more clients (guarantee `access-control`).
 //! * No unknown key is ignored silently, and an unknown `ottla.*` or security key is an error.
 
 mod access;
@@ -100,7 +101,7 @@ pub use server::{
     ReplicationConfig, ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig,
     TransactionConfig,
 };
-pub use sources::{ConfigFile, Sources};
+pub use sources::{ConfigFile, Site, Sources};
 pub use statics::{Origin, Setting, StaticConfig};
 pub use subscription::{
     SELECTORS, Subscription, SubscriptionError, check_subscription_config, describe_subscription,

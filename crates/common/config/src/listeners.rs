@@ -46,6 +46,8 @@ pub struct Listeners {
     pub registry: Option<(String, u16)>,
     /// Name and protocol of the listener whose certificate and users HTTP shares, if any.
     pub http_security: Option<(String, SecurityProtocol)>,
+    /// Whether `clients` is the default, because the configuration names no listener to bind.
+    pub are_implied: bool,
 }
 
 impl Listeners {
@@ -115,6 +117,7 @@ impl Listeners {
                 .http("ottla.schema.registry.listener")?
                 .filter(|_| roles.broker),
             http_security,
+            are_implied: false,
         })
     }
 }

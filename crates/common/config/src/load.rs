@@ -3,10 +3,12 @@
 //! The order of precedence is override, environment, file, default. Unknown keys cause warnings,
 //! except for the cases in `unknown.rs`.
 
+use std::path::{Component, Path, PathBuf};
+
 use crate::{
     env::{Variable, variable},
     error::{ConfigError, ConfigErrors},
-    images::{self, StandIn},
+    images::{self, IMAGE_CONFIG_FILES, StandIn},
     implied,
     key::{ConfigKey, Effect},
     properties::parse_properties,
@@ -14,7 +16,7 @@ use crate::{
     providers::Providers,
     security,
     server::ServerConfig,
-    sources::{ConfigFile, Sources},
+    sources::{ConfigFile, Site, Sources},
     statics::{Origin, Setting, StaticConfig},
     tables::{broker_key, dynamic_key, is_open_ended, listener_limit_key},
     unknown, zookeeper,
@@ -55,6 +57,7 @@ impl ServerConfig {
             }
         }
         let single_node = implied::is_single_node(&statics);
+        let has_listeners = statics.explicit("listeners").is_some();
         let zookeeper = zookeeper::read(&mut statics, &mut unknown);
         for (key, setting) in unknown.iter() {
             match unknown::check(key, setting, single_node) {
@@ -67,12 +70,17 @@ impl ServerConfig {
         if !errors.is_empty() {
             return Err(ConfigErrors(errors));
         }
+        check_named_file(sources)?;
+        implied::log_dir(&mut statics, &sources.site)?;
         let mut notes = Vec::new();
+        if single_node && !has_listeners {
+            notes.extend(implied::loopback(&mut statics, &sources.site));
+        }
         if single_node {
             implied::single_node(&mut statics);
             notes.push("no roles or quorum are configured: running as a single node".to_owned());
         }
-        warnings.extend(crate::access::unused_settings(&statics));
+        warnings.extend(crate::access::check_unused(&statics, &sources.site)?);
         notes.extend(
             sources
                 .memory_bytes
@@ -82,6 +90,7 @@ impl ServerConfig {
         let mut config = ServerConfig::build(statics, &sources.hostname, single_node)?;
         config.zookeeper = zookeeper;
         config.memory_bytes = sources.memory_bytes.map(implied::sizing_memory);
+        config.listeners.are_implied = !has_listeners;
         if config.cluster.supported_levels != ottla_types::Levels::STABLE {
             warnings.push(
                 "ottla.unstable.levels.enable is for tests only: this node claims a level of \
@@ -97,6 +106,30 @@ impl ServerConfig {
             notes,
         })
     }
+}
+
+/// Fails if the file that the command line names sets nothing, as after a failed template step or a
+/// crash. The node would run without the logins and the directories that the file had.
+fn check_named_file(sources: &Sources) -> Result<(), ConfigError> {
+    let Some(ConfigFile { name, text }) = &sources.file else {
+        return Ok(());
+    };
+    // The image has empty files where Kafka's images have theirs, and start commands name them.
+    let parts = Path::new(name).components();
+    let tail = PathBuf::from_iter(parts.filter(|part| matches!(part, Component::Normal(_))));
+    let is_placeholder = sources.site == Site::Image
+        && IMAGE_CONFIG_FILES
+            .iter()
+            .any(|path| Path::new(path).ends_with(&tail));
+    let is_known = |key: &str| dynamic_key(key).is_some() || key == zookeeper::CONNECT;
+    let mut properties = parse_properties(text).into_iter().flatten();
+    if is_placeholder || properties.any(|line| is_known(&line.key) && !line.value.trim().is_empty())
+    {
+        return Ok(());
+    }
+    let reason =
+        "this file sets nothing: restore its content, or leave out --config to run without a file";
+    Err(ConfigError::without_value(name, reason))
 }
 
 #[derive(Default)]
@@ -477,11 +510,12 @@ controller.listener.names=CONTROLLER
 
     #[test]
     fn keys_without_effect_are_named_in_one_warning() {
-        let sources = load(
+        let mut sources = load(
             "num.io.threads=16\nnum.network.threads=3\nsuper.users=User:a",
             &[],
             &[],
         );
+        sources.site = Site::Image;
         let loaded = ServerConfig::load(&sources).unwrap();
         assert_eq!(
             loaded.warnings,

@@ -9,7 +9,7 @@ use crate::{
     key::Effect,
     server::ServerConfig,
     statics::{Setting, StaticConfig},
-    tables::{PER_LISTENER, broker_key},
+    tables::{LISTENER_PREFIX, PER_LISTENER, broker_key},
     text::split_list,
     unknown,
 };
@@ -17,10 +17,19 @@ use crate::{
 impl ServerConfig {
     /// Returns the static settings as input for `ottla-security`.
     pub fn security_properties(&self) -> Properties {
-        self.statics
-            .iter()
-            .map(|(key, setting)| (key, setting.value.as_str()))
-            .collect()
+        self.effective_settings().collect()
+    }
+
+    /// Returns the static settings without the `listener.name.*` keys that have no effect.
+    /// `ottla-security` lets a listener override any key, so such a line could add users or trusted
+    /// certificates that Kafka would not know.
+    pub(crate) fn effective_settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        let has_effect = |(key, setting): &(&str, &Setting)| {
+            !key.starts_with(LISTENER_PREFIX)
+                || check_listener_key(&self.statics, key, setting) != Ok(false)
+        };
+        let settings = self.statics.iter().filter(has_effect);
+        settings.map(|(key, setting)| (key, setting.value.as_str()))
     }
 }
 

@@ -63,7 +63,7 @@ fn node_id_and_broker_id_must_agree() {
 
 #[test]
 fn log_dirs_overrides_log_dir_and_is_the_default_of_metadata_log_dir() {
-    assert_eq!(server_with("").log_dir, PathBuf::from("/tmp/kafka-logs"));
+    assert_eq!(server_with("").log_dir, PathBuf::from("/var/lib/ottla"));
     let config = server_with("log.dirs=/d\nlog.dir=/e\n");
     assert_eq!(
         (config.log_dir, config.metadata_log_dir),

@@ -1,10 +1,24 @@
 //! The inputs of a node's configuration.
 
+use std::path::PathBuf;
+
 /// The text of a properties file, and the name under which messages refer to it.
 #[derive(Clone, Default)]
 pub struct ConfigFile {
     pub name: String,
     pub text: String,
+}
+
+/// Where a node runs, which decides the defaults of its addresses and its data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Site {
+    /// Outside the container image, as root or as a user without a home directory.
+    #[default]
+    System,
+    /// Outside the container image, as the user with this home directory.
+    User(PathBuf),
+    /// In the container image, where only published ports can be reached from other machines.
+    Image,
 }
 
 /// The inputs from which a node's configuration is loaded.
@@ -22,4 +36,5 @@ pub struct Sources {
     pub hostname: String,
     /// The memory of the machine or the container, to which some defaults are lowered.
     pub memory_bytes: Option<u64>,
+    pub site: Site,
 }

@@ -57,6 +57,12 @@ impl StaticConfig {
         self.settings.get(name)
     }
 
+    /// Returns whether the operator has given a key a value, which excludes an empty or implied one.
+    pub fn is_configured(&self, name: &str) -> bool {
+        self.explicit(name)
+            .is_some_and(|setting| !setting.value.is_empty() && setting.origin != Origin::Implied)
+    }
+
     /// Returns the configured value of a key, or its default.
     pub fn value(&self, name: &str) -> Option<&str> {
         match self.settings.get(name) {

@@ -17,7 +17,7 @@ use crate::{
     text::split_list,
 };
 
-const CONNECT: &str = "zookeeper.connect";
+pub(crate) const CONNECT: &str = "zookeeper.connect";
 /// The keys for which a value above 1 implies that the cluster has several brokers.
 const REPLICA_COUNTS: [&str; 4] = [
     "default.replication.factor",

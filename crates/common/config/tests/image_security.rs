@@ -2,7 +2,7 @@
 //!
 //! The expected values are from the start scripts of those images.
 
-use ottla_config::{ConfigFile, RequestedUse, ServerConfig, Sources, client_properties};
+use ottla_config::{ConfigFile, RequestedUse, ServerConfig, Site, Sources, client_properties};
 
 /// The config of one node of three. Listener `OUT` is for clients, `INNER` for brokers and `RAFT`
 /// for controllers.
@@ -30,6 +30,7 @@ fn sources(image: &str, protocol: &str, variables: &str) -> Sources {
     Sources {
         environment: environment.into_iter().collect(),
         hostname: "a".to_owned(),
+        site: Site::Image,
         ..Sources::default()
     }
 }

@@ -1,6 +1,6 @@
 //! Configurations written for Kafka and its container images.
 
-use ottla_config::{ConfigFile, Loaded, QuorumConfig, ServerConfig, Sources};
+use ottla_config::{ConfigFile, Loaded, QuorumConfig, ServerConfig, Site, Sources};
 
 const COMBINED: &str = "process.roles=broker,controller node.id=1 \
     controller.listener.names=CONTROLLER listeners=PLAINTEXT://:9092,CONTROLLER://:9093";
@@ -12,7 +12,7 @@ fn load(settings: &str) -> Result<Loaded, String> {
         .partition(|line| line.starts_with("KAFKA_"));
     let variables = variables.iter().filter_map(|line| line.split_once('='));
     let sources = Sources {
-        file: Some(ConfigFile {
+        file: (!lines.is_empty()).then(|| ConfigFile {
             name: "f".to_owned(),
             text: lines.join("\n"),
         }),
@@ -20,6 +20,7 @@ fn load(settings: &str) -> Result<Loaded, String> {
             .map(|(name, value)| (name.into(), value.into()))
             .collect(),
         hostname: "here".to_owned(),
+        site: Site::Image,
         ..Sources::default()
     };
     ServerConfig::load(&sources).map_err(|errors| errors.to_string())

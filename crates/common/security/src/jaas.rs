@@ -9,6 +9,7 @@ use crate::{
 pub(crate) const CONFIG_KEY: &str = "sasl.jaas.config";
 /// The key that names a JAAS file.
 pub const FILE_KEY: &str = "java.security.auth.login.config";
+const PLAIN_MODULE: &str = "PlainLoginModule";
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 /// A login module's class name and options.
@@ -19,21 +20,54 @@ pub(crate) fn options(
     properties: &Properties,
     mechanism: Mechanism,
 ) -> Result<Properties, SettingError> {
-    // On a server, a JAAS file takes precedence over a `sasl.jaas.config` without a listener
-    // prefix, because Kafka ignores such a value.
-    let prefers_inline = properties.listener().is_none() || properties.is_overridden(CONFIG_KEY);
-    let (key, modules) = match (properties.get(CONFIG_KEY), properties.get(FILE_KEY)) {
-        (Some(text), file) if prefers_inline || file.is_none() => (CONFIG_KEY, parse_config(text)),
-        (_, Some(path)) => (FILE_KEY, read_section(path, properties.listener())),
-        (_, None) => return Ok(Properties::default()),
-    };
-    let modules = modules.map_err(|reason| properties.error(key, reason))?;
     // Kafka's two password modules are interchangeable for `username` and `password`.
     let names: &[&str] = match mechanism {
-        Mechanism::Plain => &["PlainLoginModule", "ScramLoginModule"],
-        Mechanism::Scram(_) => &["ScramLoginModule", "PlainLoginModule"],
+        Mechanism::Plain => &[PLAIN_MODULE, "ScramLoginModule"],
+        Mechanism::Scram(_) => &["ScramLoginModule", PLAIN_MODULE],
         Mechanism::OAuthBearer => &["OAuthBearerLoginModule"],
     };
+    module_options(properties, mechanism, names)
+}
+
+/// Returns the options that define the users of PLAIN. They come only from where Kafka reads them.
+pub(crate) fn plain_users(properties: &Properties) -> Result<Properties, SettingError> {
+    if lacks_mechanism(properties) && properties.get(FILE_KEY).is_none() {
+        let key = properties.most_specific_key(CONFIG_KEY);
+        let reason =
+            format!("defines no users, because its name has no mechanism: rename it to {key}");
+        return Err(properties.error(CONFIG_KEY, reason));
+    }
+    module_options(properties, Mechanism::Plain, &[PLAIN_MODULE])
+}
+
+/// Returns a warning if a JAAS file applies in the place of a listener's `sasl.jaas.config`.
+pub(crate) fn ignored_line(properties: &Properties) -> Option<SettingError> {
+    let reason = "is ignored, because its name has no mechanism; the JAAS file applies";
+    (lacks_mechanism(properties) && properties.get(FILE_KEY).is_some())
+        .then(|| properties.error(CONFIG_KEY, reason))
+}
+
+/// Returns whether a server's `sasl.jaas.config` is set without the prefix of both the listener and
+/// the mechanism. Kafka ignores such a line.
+fn lacks_mechanism(properties: &Properties) -> bool {
+    properties.listener().is_some()
+        && properties.get(CONFIG_KEY).is_some()
+        && properties.full_key(CONFIG_KEY) != properties.most_specific_key(CONFIG_KEY)
+}
+
+/// Returns the options of the first of the login modules `names` that is configured.
+fn module_options(
+    properties: &Properties,
+    mechanism: Mechanism,
+    names: &[&str],
+) -> Result<Properties, SettingError> {
+    let (key, modules) = match (properties.get(CONFIG_KEY), properties.get(FILE_KEY)) {
+        (Some(text), None) => (CONFIG_KEY, parse_config(text)),
+        (Some(text), Some(_)) if !lacks_mechanism(properties) => (CONFIG_KEY, parse_config(text)),
+        (_, Some(path)) => (FILE_KEY, read_section(path, properties.listener())),
+        (None, None) => return Ok(Properties::default()),
+    };
+    let modules = modules.map_err(|reason| properties.error(key, reason))?;
     let found = names.iter().find_map(|name| {
         modules
             .iter()

@@ -8,6 +8,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::{
     client::ClientSecurity,
     error::SettingError,
+    jaas,
     principal::Principal,
     properties::Properties,
     protocol::{Mechanism, SecurityProtocol},
@@ -61,6 +62,12 @@ impl ListenerSecurity {
                     ));
                 }
             }
+            let ignored = sasl
+                .mechanisms()
+                .find_map(|mechanism| jaas::ignored_line(&properties.for_mechanism(mechanism)));
+            listener
+                .warnings
+                .extend(ignored.map(|line| line.to_string()));
             if sasl
                 .validator()
                 .is_some_and(|validator| validator.is_unencrypted())

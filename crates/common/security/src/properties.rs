@@ -111,13 +111,18 @@ impl Properties {
         }
     }
 
+    /// Returns `key` with the prefix of the listener and the mechanism in scope.
+    pub(crate) fn most_specific_key(&self, key: &str) -> String {
+        format!("{}{key}", self.prefixes.last().map_or("", String::as_str))
+    }
+
     /// Returns `key` with the most specific prefix under which it is set, for example
     /// `listener.name.internal.ssl.key.password`. If it is unset, uses the most specific prefix.
-    fn full_key(&self, key: &str) -> String {
+    pub(crate) fn full_key(&self, key: &str) -> String {
         let prefixes = self.prefixes.iter().rev().map(String::as_str).chain([""]);
         let mut keys = prefixes.map(|prefix| format!("{prefix}{key}"));
-        let set = keys.clone().find(|key| self.values.contains_key(key));
-        set.or_else(|| keys.next()).unwrap_or_default()
+        let set = keys.find(|key| self.values.contains_key(key));
+        set.unwrap_or_else(|| self.most_specific_key(key))
     }
 }
 

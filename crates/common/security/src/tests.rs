@@ -15,7 +15,7 @@ fn sasl_peers(mechanism: &str, user: &str, password: &str) -> (ServerExchange, C
         ("sasl.username", user),
         ("sasl.password", password),
         (
-            "sasl.jaas.config",
+            "listener.name.a.plain.sasl.jaas.config",
             &format!("{module} required 'user_a,=2C'=hunter2;"),
         ),
         (
@@ -130,5 +130,76 @@ async fn a_client_checks_the_issuer_and_the_host_name() {
             expected,
             "{common_name} {hosts:?} {algorithm} {pinned}"
         );
+    }
+}
+
+const SECURITY: &str = "org.apache.kafka.common.security";
+
+fn sasl_listener(settings: &[(&str, &str)]) -> Result<ListenerSecurity, SettingError> {
+    let properties = Properties::from_iter(settings.iter().copied());
+    ListenerSecurity::new(&properties, "A", SecurityProtocol::SaslPlaintext)
+}
+
+#[test]
+fn a_jaas_line_without_a_mechanism_defines_no_users() {
+    let entry = |user| format!("{SECURITY}.plain.PlainLoginModule required user_{user}=secret;");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("KafkaServer {{ {} }};", entry("file"))).unwrap();
+    let line = entry("line");
+    for (key, expected) in [
+        ("sasl.jaas.config", "file"),
+        ("listener.name.a.sasl.jaas.config", "file"),
+        ("listener.name.a.plain.sasl.jaas.config", "line"),
+    ] {
+        let settings = [
+            ("sasl.enabled.mechanisms", "PLAIN"),
+            (key, &line),
+            (JAAS_FILE, file.path().to_str().unwrap()),
+        ];
+        let listener = sasl_listener(&settings).unwrap();
+        for user in ["file", "line"] {
+            let sasl = listener.sasl().unwrap();
+            let login = sasl.verify_password(user, "secret", &ScramUsers::default());
+            assert_eq!(login.is_ok(), user == expected, "{key}: {user}");
+        }
+        let is_ignored = expected == "file";
+        assert_eq!(listener.warnings().concat().contains(key), is_ignored);
+        let without_file = sasl_listener(&settings[..2]).err();
+        let remedy = "rename it to listener.name.a.plain.sasl.jaas.config";
+        let is_refused = without_file.is_some_and(|error| error.reason.contains(remedy));
+        assert_eq!(is_refused, is_ignored, "{key}");
+    }
+}
+
+#[test]
+fn the_scram_login_module_defines_no_users_of_plain() {
+    let line = format!("{SECURITY}.scram.ScramLoginModule required user_a=secret;");
+    let refused = sasl_listener(&[
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("listener.name.a.plain.sasl.jaas.config", &line),
+    ]);
+    assert!(refused.unwrap_err().reason.contains("PlainLoginModule"));
+}
+
+#[test]
+fn oauth_needs_an_issuer_and_an_audience_unless_any_is_allowed() {
+    for (claim, other) in [("issuer", "audience"), ("audience", "issuer")] {
+        let expected = format!("sasl.oauthbearer.expected.{claim}");
+        let unverified = format!("sasl.oauthbearer.allow.unverified.{claim}");
+        let with = |key: &str, value: &str| {
+            sasl_listener(&[
+                ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+                ("sasl.oauthbearer.jwks.endpoint.url", "file:/keys"),
+                (&format!("sasl.oauthbearer.expected.{other}"), "a"),
+                (key, value),
+            ])
+        };
+        for (key, value) in [("a", "b"), (&expected, ""), (&unverified, "false")] {
+            let error = with(key, value).unwrap_err();
+            assert!(error.key.ends_with(&expected), "{error}");
+            assert!(error.reason.contains(&unverified), "{error}");
+        }
+        with(&expected, "a").unwrap();
+        with(&unverified, "true").unwrap();
     }
 }

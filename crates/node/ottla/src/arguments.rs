@@ -19,6 +19,8 @@ Examples:
       run one node of a cluster
   ottla server --config server.properties --override num.partitions=12
       override one key of the file
+  ottla server --config server.properties --check
+      test a changed file before a restart
   KAFKA_NODE_ID=1 KAFKA_PROCESS_ROLES=broker,controller … ottla server
       configure a node with environment variables only, as in containers
   ottla healthcheck --url http://127.0.0.1:8080/readyz
@@ -140,12 +142,18 @@ pub(crate) struct CompletionArguments {
 #[derive(Debug, Args)]
 pub(crate) struct ServerArguments {
     /// Properties file with Kafka's keys; without any configuration, runs a single node on
-    /// localhost:9092
+    /// localhost:9092, with its data in ~/.local/share/ottla (as root: /var/lib/ottla)
     #[arg(long, short, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Set a config key, overriding the file and the environment (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub(crate) overrides: Vec<String>,
+    /// Only check the configuration and the files that it names, also while the node runs
+    ///
+    /// Exits with 0, or with the error of a start. Binds no port, changes no file, and contacts no
+    /// other node and no bucket. Run it as the node's user, with the node's environment.
+    #[arg(long)]
+    pub(crate) check: bool,
 }
 
 #[derive(Debug, Args)]

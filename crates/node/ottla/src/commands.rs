@@ -5,8 +5,8 @@ use std::{process::ExitCode, sync::Arc};
 use anyhow::{Context as _, Result};
 use clap::ArgMatches;
 use ottla_server::{
-    DevCredentials, DevOptions, ExitReason, Loggers, clone_node, recover_quorum, run_dev,
-    run_server,
+    DevCredentials, DevOptions, ExitReason, Loggers, check_server, clone_node,
+    close_new_files_to_others, recover_quorum, run_dev, run_server,
 };
 
 use crate::{
@@ -15,7 +15,21 @@ use crate::{
 };
 
 pub(crate) fn run(arguments: Arguments, matches: &ArgMatches) -> ExitCode {
+    // The files that a client command writes follow the user's umask.
+    if !matches!(arguments.command, Command::Client(_)) {
+        close_new_files_to_others();
+    }
     match arguments.command {
+        Command::Server(server) if server.check => {
+            let checked = logging::start_for_client(&arguments.logging)
+                .map_err(|error| ExitReason::Config(format!("{error:#}")))
+                .and_then(|()| check_server(server.config, server.overrides));
+            if let Err(reason) = checked {
+                return exit(&reason);
+            }
+            println!("The configuration is valid.");
+            ExitCode::SUCCESS
+        }
         Command::Server(server) => match logging::start(&arguments.logging, "info") {
             Ok(loggers) => exit(&run_server(server.config, server.overrides, loggers)),
             Err(error) => exit(&ExitReason::Config(format!("{error:#}"))),
@@ -64,6 +78,7 @@ fn run_client(command: ottla_cli::Command, matches: &ArgMatches) -> ExitCode {
     if let ottla_cli::Command::Quorum(quorum) = &command
         && let Some(recovery) = quorum.recovery()
     {
+        close_new_files_to_others();
         let recovered = recover_quorum(
             recovery.config.clone(),
             recovery.overrides.clone(),

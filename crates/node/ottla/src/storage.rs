@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use ottla_cli::{StorageCommand, StorageReport};
-use ottla_server::{FormatOptions, describe_storage, format_storage};
+use ottla_server::{FormatOptions, close_new_files_to_others, describe_storage, format_storage};
 
 pub(crate) fn run(command: StorageCommand) -> Result<StorageReport, Box<dyn Error>> {
     match command {
@@ -20,6 +20,7 @@ pub(crate) fn run(command: StorageCommand) -> Result<StorageReport, Box<dyn Erro
             ignore_formatted,
             standalone,
         } => {
+            close_new_files_to_others();
             let options = FormatOptions {
                 cluster_id,
                 ignore_formatted,

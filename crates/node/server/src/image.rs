@@ -5,6 +5,7 @@ mod mounts;
 mod volumes;
 
 use std::{
+    fs::DirEntry,
     io::ErrorKind,
     path::{Path, PathBuf},
 };
@@ -62,18 +63,16 @@ pub(crate) fn use_volume(sources: &mut Sources) -> Result<(), ExitReason> {
         .map_err(|error| ExitReason::Start(format!("read the container's mounts: {error}")))?;
     let mounts = Mounts::parse(&String::from_utf8_lossy(&table), Path::is_dir);
     let volumes = Volumes { mounts, content };
-    let is_set = |key| {
-        let setting = config.statics().explicit(key);
-        setting.is_some_and(|setting| !setting.value.is_empty())
-    };
+    let is_set = |key| config.statics().is_configured(key);
     let is_configured = is_set("log.dirs") || is_set("log.dir");
     let configured = config.log_dirs.iter().filter(|_| is_configured);
     let configured = Vec::from_iter(configured.map(|dir| resolve(dir)));
     let mut metadata = is_set("metadata.log.dir").then(|| resolve(&config.metadata_log_dir));
     let shares_log_dir = metadata.take_if(|dir| configured.contains(dir)).is_some();
+    let refused = |error| ExitReason::Start(format!("{error}; nothing was changed"));
     let mut dirs = volumes
         .choose(&configured, metadata.as_deref())
-        .map_err(|error| ExitReason::Start(format!("{error}; nothing was changed")))?;
+        .map_err(refused)?;
     if dirs != configured
         && let [dir] = &dirs[..]
     {
@@ -90,7 +89,12 @@ pub(crate) fn use_volume(sources: &mut Sources) -> Result<(), ExitReason> {
     dirs.extend(metadata);
     dirs.extend(config.journal_dir.as_deref().map(resolve));
     let volatile = volumes.volatile(&dirs);
-    let unused = volumes.unused(&dirs);
+    let url = config.remote.as_ref().map(|remote| remote.url.as_str());
+    let bucket = url.and_then(|url| Some(resolve(url.strip_prefix("file://")?.as_ref())));
+    let unused = volumes.unused(&dirs, bucket.as_deref());
+    volumes
+        .check_unused(&dirs, &unused, suits_data)
+        .map_err(refused)?;
     if !unused.is_empty() {
         warn!(?unused, data = ?dirs,
             "a mounted volume gets no data: to use it, set KAFKA_LOG_DIRS to a path on it");
@@ -112,8 +116,28 @@ pub(crate) fn announce_ready(id: BrokerId) {
     }
 }
 
-fn is_image() -> bool {
+pub(crate) fn is_image() -> bool {
     Path::new(MARKER).exists()
+}
+
+/// Returns whether a volume holds nothing, or a node's data. Any other volume was mounted to bring
+/// scripts, certificates or the like into the container.
+fn suits_data(volume: &Path) -> bool {
+    /// How deep below its mount point a volume is searched.
+    const DEPTH: u8 = 3;
+    fn suits(dir: &Path, depth: u8) -> bool {
+        let is_hidden = |entry: &DirEntry| {
+            let name = entry.file_name();
+            name == "lost+found" || name.as_encoded_bytes().starts_with(b".")
+        };
+        let entries = std::fs::read_dir(dir).map(|entries| entries.flatten());
+        dir.join("meta.properties").exists()
+            || entries.is_ok_and(|mut entries| {
+                entries
+                    .all(|entry| is_hidden(&entry) || depth > 0 && suits(&entry.path(), depth - 1))
+            })
+    }
+    suits(volume, DEPTH)
 }
 
 fn content(dir: &Path) -> Content {
@@ -132,5 +156,32 @@ fn content(dir: &Path) -> Content {
         Content::Ottla
     } else {
         Content::None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_volume_without_other_files_suits_data() {
+        for (files, expected) in [
+            ("", true),
+            (".gitkeep lost+found/1", true),
+            ("kafka/meta.properties kafka/a-0/0.log", true),
+            ("create-topics.sh", false),
+            ("certs/ca.pem", false),
+        ] {
+            let volume = tempfile::tempdir().unwrap();
+            std::fs::create_dir(volume.path().join("empty")).unwrap();
+            for file in files
+                .split_whitespace()
+                .map(|file| volume.path().join(file))
+            {
+                std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+                std::fs::write(file, "").unwrap();
+            }
+            assert_eq!(suits_data(volume.path()), expected, "{files}");
+        }
     }
 }

@@ -12,6 +12,7 @@
 
 mod access;
 mod chaos_node;
+mod check;
 mod clone;
 mod credentials;
 mod dev;
@@ -23,12 +24,14 @@ mod http;
 mod http_auth;
 mod http_hosts;
 mod image;
+mod implied_listeners;
 mod listen;
 mod log_dirs;
 mod members;
 mod metrics;
 mod node;
 mod peers;
+mod permissions;
 mod preflight;
 mod quorum;
 mod recover;
@@ -43,6 +46,7 @@ mod threads;
 mod wiring;
 mod zookeeper;
 
+pub use check::check_server;
 pub use clone::clone_node;
 pub use credentials::DevCredentials;
 pub use dev::{DevOptions, dev_sources};
@@ -51,5 +55,6 @@ pub use format::{FormatOptions, StorageInfo, describe_storage, format_storage};
 pub use hostname::hostname;
 pub use ottla_admin::{LogLevel, LogLevelError, Loggers, ROOT_LOGGER};
 pub use ottla_tasks::panics_are_caught;
+pub use permissions::close_new_files_to_others;
 pub use recover::recover_quorum;
 pub use run::{read_sources, run_dev, run_server};

@@ -64,6 +64,25 @@ impl BoundListeners {
     }
 }
 
+/// Fails as [`BoundListeners::bind`] does if the host of a listener has no address. Binds nothing.
+pub(crate) fn resolve_hosts(config: &ServerConfig) -> Result<(), ExitReason> {
+    let listeners = &config.listeners;
+    let kafka = listeners.clients.iter().chain(&listeners.controllers);
+    let kafka = kafka.map(|listener| (listener.name.as_str(), &listener.host, listener.port));
+    let http = [
+        (REGISTRY_LISTENER, &listeners.registry),
+        (HTTP_LISTENER, &listeners.http),
+    ];
+    let http = http.into_iter().filter_map(|(name, address)| {
+        let (host, port) = address.as_ref()?;
+        Some((name, host, *port))
+    });
+    for (name, host, port) in kafka.chain(http) {
+        resolve(host, port).map_err(|error| bind_error(name, host, port, error))?;
+    }
+    Ok(())
+}
+
 /// Binds the HTTP listener. Failing to bind the default port is only a warning, because a
 /// configuration written for Kafka does not reserve that port.
 fn bind_http(config: &ServerConfig, backlog: i32) -> Result<Option<TcpListener>, ExitReason> {
@@ -134,18 +153,21 @@ fn bind_error(name: &str, host: &str, port: u16, error: io::Error) -> ExitReason
     }
 }
 
-/// Binds as the JVM does: a wildcard is dual-stack if the kernel has IPv6, and a name prefers its
-/// IPv4 address. Without a backlog the socket does not listen.
+/// Returns the addresses to try, in the JVM's order: a wildcard is dual-stack if the kernel has IPv6,
+/// and a name prefers its IPv4 address.
+fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    if matches!(host, "" | "0.0.0.0") {
+        return Ok(vec![([0_u16; 8], port).into(), ([0_u8; 4], port).into()]);
+    }
+    let mut resolved: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
+    resolved.sort_by_key(SocketAddr::is_ipv6);
+    Ok(resolved)
+}
+
+/// Binds the first usable address of a host. Without a backlog the socket does not listen.
 fn bind_address(host: &str, port: u16, backlog: Option<i32>) -> io::Result<TcpListener> {
-    let addresses = if matches!(host, "" | "0.0.0.0") {
-        vec![([0_u16; 8], port).into(), ([0_u8; 4], port).into()]
-    } else {
-        let mut resolved: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
-        resolved.sort_by_key(SocketAddr::is_ipv6);
-        resolved
-    };
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    for address in addresses {
+    for address in resolve(host, port)? {
         match bind(address, backlog) {
             Ok(listener) => return Ok(listener),
             // Do not try the host's next address, or two nodes could share one host name and port.

@@ -1,5 +1,6 @@
 //! Checks several log directories against each other, and finds the node's own files among them.
 
+pub(crate) mod default_dir;
 pub(crate) mod journal;
 mod layout;
 

@@ -23,12 +23,20 @@ use rustix::{
 };
 use tracing::{info, warn};
 
-use crate::exit::ExitReason;
+use crate::{exit::ExitReason, implied_listeners};
 
 /// Why a directory of Kafka's is refused, and what to do.
 pub(crate) const KAFKA_DATA: &str = "holds data of Apache Kafka, whose metadata Ottla cannot read \
     from KRaft or ZooKeeper: use an empty directory or volume, and copy the topics from a running \
     Kafka with `ottla mirror` (docs/guide/migration.md)";
+
+/// What it means that another process has locked a directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Locks {
+    Refused,
+    /// The node itself may be running. Its locks are not even tested, which could make its start fail.
+    Ignored,
+}
 
 /// Node and cluster identity read from data directories that passed the startup checks.
 #[derive(Clone)]
@@ -37,6 +45,7 @@ pub(crate) struct Preflight {
     /// `kafka-storage.sh format`.
     pub(crate) cluster_id: Option<String>,
     node_id: BrokerId,
+    locks: Locks,
     supported_levels: Levels,
     log_owner: Option<DirOwner>,
     store: PathBuf,
@@ -46,10 +55,16 @@ pub(crate) struct Preflight {
 impl Preflight {
     /// Checks the directories against the configuration and each other. Writes nothing.
     pub(crate) fn check(config: &ServerConfig) -> Result<Preflight, ExitReason> {
+        Preflight::check_with(config, Locks::Refused)
+    }
+
+    /// Like [`Preflight::check`], for directories that may be in use.
+    pub(crate) fn check_with(config: &ServerConfig, locks: Locks) -> Result<Preflight, ExitReason> {
         let store = config.metadata_log_dir.join(STORE_DIRECTORY);
         let mut found = Preflight {
             cluster_id: config.cluster_id.clone(),
             node_id: config.node_id,
+            locks,
             supported_levels: config.cluster.supported_levels,
             log_owner: None,
             store: store.clone(),
@@ -150,7 +165,7 @@ impl Preflight {
         };
         let failed =
             |error: LogDirError| reject(format!("cannot be used: {}", with_causes(&error)));
-        if is_locked(&dir.join(lock)) {
+        if self.locks == Locks::Refused && is_locked(&dir.join(lock)) {
             return Err(reject("is locked by another process".to_owned()));
         }
         if holds_kafka_data(dir) {
@@ -180,7 +195,8 @@ impl Preflight {
         Ok(Some(owner))
     }
 
-    /// Waits until the controllers confirm that the broker belongs to their cluster.
+    /// Waits until the controllers confirm that the broker belongs to their cluster, and may serve its
+    /// listeners.
     pub(crate) async fn check_controllers(&self, config: &BrokerConfig) -> Result<(), ExitReason> {
         let Some(cluster_id) = &self.cluster_id else {
             return Ok(());
@@ -198,7 +214,8 @@ impl Preflight {
             self.supported_levels,
         )
         .await;
-        checked.map_err(|error| rejected(&error))
+        checked.map_err(|error| rejected(&error))?;
+        implied_listeners::check_controllers(config).await
     }
 
     /// Writes the node id to the `meta.properties` of a new controller store, before the store is
@@ -244,8 +261,12 @@ impl Preflight {
 
 /// Returns whether a directory can be written, and its identity read without an I/O error.
 pub(crate) fn is_usable(dir: &Path) -> bool {
+    is_writable(dir) && !matches!(DirOwner::read(&OsFiles, dir), Err(LogDirError::Disk(_)))
+}
+
+/// Returns whether this user may write a directory, or create it.
+pub(crate) fn is_writable(dir: &Path) -> bool {
     check_writable(dir).is_ok()
-        && !matches!(DirOwner::read(&OsFiles, dir), Err(LogDirError::Disk(_)))
 }
 
 /// Returns whether Kafka has stored logs in the directory, rather than only formatted it.

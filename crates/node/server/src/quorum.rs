@@ -4,7 +4,7 @@
 //! * A node that lists a single bootstrap server forms a quorum only if it is node 1 or was
 //!   formatted with `--standalone`. Node ids are unique, so copies of one configuration cannot form
 //!   several clusters.
-//! * [`voters`] performs all validation and writes nothing.
+//! * [`check`] and [`voters`] perform all validation and write nothing.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -26,6 +26,19 @@ const KAFKA_SNAPSHOT: &str = "__cluster_metadata-0/00000000000000000000-00000000
 /// Key of Kafka's KRAFT_VOTERS control record: version 0, type 6.
 const KAFKA_VOTERS_KEY: &[u8] = &[0, 0, 0, 6];
 
+/// Rejects a controller that would be the only voter, if it may be intended for a larger cluster.
+pub(crate) fn check(config: &ServerConfig) -> Result<(), ExitReason> {
+    let is_sole_voter = match &config.quorum {
+        QuorumConfig::Voters(_) => false,
+        QuorumConfig::SingleNode => true,
+        QuorumConfig::BootstrapServers(servers) => config.roles.controller && servers.len() == 1,
+    };
+    if !is_sole_voter {
+        return Ok(());
+    }
+    check_sole_voter(config, Members::read(&store_directory(config)).as_ref())
+}
+
 /// Returns the quorum's voters, waiting for bootstrap servers whose node ids are not yet known.
 /// `listeners` are the controller's listeners and must not be empty.
 pub(crate) async fn voters(
@@ -33,11 +46,9 @@ pub(crate) async fn voters(
     listeners: &[Bound],
     peers: &Peers,
 ) -> Result<Vec<Voter>, ExitReason> {
-    let recorded = Members::read(&store_directory(config));
     let voters = match &config.quorum {
         QuorumConfig::Voters(voters) => return Ok(voters.clone()),
         QuorumConfig::SingleNode => {
-            check_sole_voter(config, recorded.as_ref())?;
             let own = listeners[0].socket.local_addr().map_err(listener_error)?;
             let host = if own.ip().is_unspecified() {
                 "127.0.0.1".to_owned()
@@ -51,9 +62,7 @@ pub(crate) async fn voters(
             }]
         }
         QuorumConfig::BootstrapServers(servers) => {
-            if servers.len() == 1 {
-                check_sole_voter(config, recorded.as_ref())?;
-            }
+            let recorded = Members::read(&store_directory(config));
             let known = recorded.as_ref().map_or(&[][..], |members| &members.voters);
             identify(config, listeners, peers, servers, known).await?
         }

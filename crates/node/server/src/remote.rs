@@ -32,19 +32,32 @@ pub(crate) struct NodeBucket {
     pub(crate) refusal: SetOnce<String>,
 }
 
+fn unusable(config: &RemoteConfig, reason: &str) -> ExitReason {
+    ExitReason::Start(format!("cannot use the bucket {}: {reason}", config.url))
+}
+
 impl NodeBucket {
-    /// Opens the node's bucket, or returns `None` if none is configured. An object store that is
-    /// down does not keep the node from starting.
-    pub(crate) async fn open(server: &ServerConfig) -> Result<Option<Arc<NodeBucket>>, ExitReason> {
+    /// Creates the client of the node's bucket without any I/O, or returns `None` if none is configured.
+    pub(crate) fn new(server: &ServerConfig) -> Result<Option<NodeBucket>, ExitReason> {
         let Some(config) = server.remote.clone() else {
             return Ok(None);
         };
-        let refused = |reason: &str| {
-            ExitReason::Start(format!("cannot use the bucket {}: {reason}", config.url))
-        };
         let store = ottla_bucket::open(&config.url, &config.options)
-            .map_err(|error| refused(&error.to_string()))?;
-        let bucket = Bucket::new(store, config.cache_bytes);
+            .map_err(|error| unusable(&config, &error.to_string()))?;
+        Ok(Some(NodeBucket {
+            bucket: Bucket::new(store, config.cache_bytes),
+            config,
+            refusal: SetOnce::new(),
+        }))
+    }
+
+    /// Opens the node's bucket, or returns `None` if none is configured. An object store that is
+    /// down does not keep the node from starting.
+    pub(crate) async fn open(server: &ServerConfig) -> Result<Option<Arc<NodeBucket>>, ExitReason> {
+        let Some(opened) = NodeBucket::new(server)? else {
+            return Ok(None);
+        };
+        let NodeBucket { bucket, config, .. } = &opened;
         // Test conditional writes only if the broker may become the bucket's owner. A read-only
         // restore must not write anything.
         let may_be_read_only_restore = config
@@ -55,16 +68,13 @@ impl NodeBucket {
             let bucket = bucket.clone();
             if let Some(Ok(false)) = briefly(async move { bucket.honors_conditions().await }).await
             {
-                return Err(refused(
+                return Err(unusable(
+                    config,
                     "the store ignores conditional writes, so two clusters could both own it",
                 ));
             }
         }
-        Ok(Some(Arc::new(NodeBucket {
-            bucket,
-            config,
-            refusal: SetOnce::new(),
-        })))
+        Ok(Some(Arc::new(opened)))
     }
 
     async fn choose(&self, begun: Option<Restored>) -> Result<Option<Restoration>, RemoteError> {

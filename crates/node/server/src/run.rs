@@ -6,16 +6,17 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use ottla_admin::Loggers;
-use ottla_config::{ConfigFile, ServerConfig, Sources};
+use ottla_config::{ConfigFile, ServerConfig, Site, Sources};
 
 use crate::{
     chaos_node,
     dev::{DevOptions, dev_sources, with_port_option},
     exit::{ExitReason, exit_now},
-    hostname, image,
+    hostname, image, implied_listeners,
     listen::BoundListeners,
     node::{Node, shutdown_timeout},
-    preflight::Preflight,
+    preflight::{Locks, Preflight},
+    quorum,
     signals::Signals,
     threads::{self, Runtimes},
     zookeeper::ZooKeeperLock,
@@ -72,9 +73,19 @@ pub fn read_sources(file: Option<PathBuf>, overrides: Vec<String>) -> Result<Sou
         overrides,
         hostname: hostname::hostname(),
         memory_bytes: ottla_budget::memory_limit(),
+        site: site(),
     };
     image::use_volume(&mut sources)?;
     Ok(sources)
+}
+
+fn site() -> Site {
+    let home = std::env::home_dir().filter(|home| home.is_absolute());
+    match home {
+        _ if image::is_image() => Site::Image,
+        Some(home) if !rustix::process::geteuid().is_root() => Site::User(home),
+        Some(_) | None => Site::System,
+    }
 }
 
 fn read_config_file(path: PathBuf) -> Result<ConfigFile, ExitReason> {
@@ -95,8 +106,20 @@ pub(crate) fn load(sources: &Sources) -> Result<Arc<ServerConfig>, ExitReason> {
     for note in &loaded.notes {
         info!("{note}");
     }
+    crate::log_dirs::default_dir::check(&loaded.config)?;
     crate::log_dirs::locate_node_files(&mut loaded.config)?;
     Ok(Arc::new(loaded.config))
+}
+
+/// Checks that the node's directories suit its identity, its quorum and its listeners. Blocks.
+pub(crate) fn check_directories(
+    config: &ServerConfig,
+    locks: Locks,
+) -> Result<Preflight, ExitReason> {
+    let preflight = Preflight::check_with(config, locks)?;
+    quorum::check(config)?;
+    implied_listeners::check_own_store(config)?;
+    Ok(preflight)
 }
 
 fn run_nodes(
@@ -153,7 +176,7 @@ async fn serve(
     }
     let checks = configs.iter().map(|config| {
         let files = chaos_node::log_dir_files(&config.log_dirs)?;
-        Ok((Preflight::check(config)?, files))
+        Ok((check_directories(config, Locks::Refused)?, files))
     });
     let preflights = checks.collect::<Result<Vec<_>, ExitReason>>()?;
     if let Some(lock) = lock {

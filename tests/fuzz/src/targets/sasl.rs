@@ -25,6 +25,8 @@ static PEERS: LazyLock<(ListenerSecurity, ClientSecurity)> = LazyLock::new(|| {
             &Mechanism::ALL.map(Mechanism::name).join(","),
         ),
         ("sasl.oauthbearer.jwks.endpoint.url", "file:/dev/null"),
+        ("sasl.oauthbearer.expected.issuer", "issuer"),
+        ("sasl.oauthbearer.expected.audience", "kafka"),
         (
             "listener.name.a.plain.sasl.jaas.config",
             &format!("{module} required user_alice={password};"),

@@ -47,6 +47,7 @@ impl Validator {
             "sasl.oauthbearer.jwt.validator.class",
             &["DefaultJwtValidator", "BrokerJwtValidator"],
         )?;
+        let endpoint = Endpoint::new(properties, URL, options)?;
         let mut validation = Validation::new_for_family(AlgorithmFamily::Rsa);
         validation.validate_nbf = true;
         validation.leeway = properties
@@ -54,7 +55,8 @@ impl Validator {
             .into();
         let audiences = properties.list("sasl.oauthbearer.expected.audience");
         if audiences.is_empty() {
-            validation.validate_aud = !allows_unverified(properties, "audience")?;
+            check_may_be_unverified(properties, "audience")?;
+            validation.validate_aud = false;
         } else {
             validation.set_audience(&audiences);
             validation.required_spec_claims.insert("aud".to_owned());
@@ -63,7 +65,7 @@ impl Validator {
             validation.set_issuer(&[issuer]);
             validation.required_spec_claims.insert("iss".to_owned());
         } else {
-            allows_unverified(properties, "issuer")?;
+            check_may_be_unverified(properties, "issuer")?;
         }
         let duration = |name, default| {
             properties
@@ -72,7 +74,7 @@ impl Validator {
         };
         Ok(Validator {
             properties: properties.clone(),
-            endpoint: Endpoint::new(properties, URL, options)?,
+            endpoint,
             validation,
             subject_claim: properties.parse("sasl.oauthbearer.sub.claim.name", "sub")?,
             refresh_interval: duration("refresh.ms", "3600000")?,
@@ -217,23 +219,22 @@ impl Validator {
     }
 }
 
-/// Reads `sasl.oauthbearer.allow.unverified.<claim>`, for an audience or issuer that has no
-/// expected value. Kafka 4.4 requires that key to be true. An unset key only causes a warning here,
-/// because configs for earlier Kafka versions lack it.
-fn allows_unverified(properties: &Properties, claim: &str) -> Result<bool, SettingError> {
+/// Fails unless `sasl.oauthbearer.allow.unverified.<claim>` allows an audience or issuer without an
+/// expected value, as in Kafka 4.4. Providers sign the tokens of many tenants and services with one key.
+fn check_may_be_unverified(properties: &Properties, claim: &str) -> Result<(), SettingError> {
     let key = format!("sasl.oauthbearer.allow.unverified.{claim}");
-    let expected = format!("sasl.oauthbearer.expected.{claim}");
-    match properties.get(&key) {
-        Some(value) if value.eq_ignore_ascii_case("true") => Ok(true),
-        Some(_) => Err(properties.error(&expected, format!("required while {key} is false"))),
-        None => {
-            tracing::warn!(
-                key = expected,
-                "OAuth tokens are checked without an expected value"
-            );
-            Ok(false)
-        }
+    if properties
+        .get(&key)
+        .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    {
+        tracing::warn!(claim, "oauth tokens are accepted with any value of a claim");
+        return Ok(());
     }
+    let reason = format!(
+        "OAUTHBEARER needs the {claim} that this cluster's tokens name. Set this key, or set \
+         {key}=true to accept tokens of any {claim}"
+    );
+    Err(properties.error(&format!("sasl.oauthbearer.expected.{claim}"), reason))
 }
 
 /// Why the key set cannot be loaded.

@@ -73,19 +73,22 @@ impl SaslServer {
                 "OAuthBearerValidatorCallbackHandler",
             ],
         )?;
-        let options = jaas::options(properties, mechanism)?;
         match mechanism {
             Mechanism::Plain => {
                 let reason = "PLAIN needs at least one JAAS option user_<name>=\"<password>\"";
-                self.passwords = Passwords::from_options(&options)
+                self.passwords = Passwords::from_options(&jaas::plain_users(properties)?)
                     .ok_or_else(|| properties.error(jaas::CONFIG_KEY, reason))?;
             }
             Mechanism::Scram(_) => {
+                let options = jaas::options(properties, mechanism)?;
                 let own = options.get("username").zip(options.get("password"));
                 let own = own.map(|(name, password)| (name.to_owned(), password.into()));
                 self.directory.own_passwords.extend(own);
             }
-            Mechanism::OAuthBearer => self.validator = Some(Validator::new(properties, &options)?),
+            Mechanism::OAuthBearer => {
+                let options = jaas::options(properties, mechanism)?;
+                self.validator = Some(Validator::new(properties, &options)?);
+            }
         }
         let lifetime = Duration::from_millis(properties.parse("connections.max.reauth.ms", "0")?);
         self.mechanisms.push((

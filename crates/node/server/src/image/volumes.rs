@@ -5,6 +5,8 @@
 //!   Kafka's data.
 //! * A node does not start if that would leave data on a volume that the next container does not
 //!   get.
+//! * A node does not start with data that the next container does not get, while a volume that is
+//!   meant for data stays unused.
 //! * A `log.dirs` that is on a volume mounted by the user, or has several entries, is never
 //!   replaced.
 
@@ -28,9 +30,27 @@ const PATHS: [(&str, &str); 5] = [
 /// The subdirectories in which a volume has its data, if it was mounted at another of [`PATHS`]
 /// before.
 const WITHIN: [&str; 3] = ["", "data", "kafka/data"];
-/// Mounts below these paths belong to the container engine or hold configuration, and are never
-/// meant for data.
-const NOT_FOR_DATA: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
+/// Mounts below these paths belong to the container engine, or hold configuration, programs or the
+/// text logs of Kafka's images. They are never meant for data.
+const NOT_FOR_DATA: [&str; 17] = [
+    "/bitnami/kafka/config",
+    "/dev",
+    "/docker-entrypoint-initdb.d",
+    "/etc",
+    "/mnt/shared/config",
+    "/opt/bitnami/kafka/config",
+    "/opt/bitnami/kafka/libs",
+    "/opt/bitnami/kafka/logs",
+    "/opt/kafka/config",
+    "/opt/kafka/libs",
+    "/opt/kafka/logs",
+    "/proc",
+    "/run",
+    "/sys",
+    "/usr/share",
+    "/var/log",
+    "/var/run",
+];
 
 /// Whose data a directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +72,12 @@ pub(super) enum VolumeError {
          (those of an anonymous volume with `docker compose up --renew-anon-volumes`)"
     )]
     LeftBehind { old: PathBuf, new: PathBuf },
+    #[error(
+        "{dir} is on no named volume, so a new container would lose its data, while the volume at \
+         {volume} gets none: move that directory onto the volume (KAFKA_LOG_DIRS={volume} for the \
+         logs). If the volume is not for data, mount it read-only, or add a volume at {dir}"
+    )]
+    Unused { dir: PathBuf, volume: PathBuf },
 }
 
 pub(super) struct Volumes<F> {
@@ -106,8 +132,8 @@ impl<F: Fn(&Path) -> Content> Volumes<F> {
 
     /// Returns the mounted volumes that may be meant for data but contain none of `dirs`: volumes
     /// at the usual data paths and, if some data is on no durable volume, any other writable
-    /// volume.
-    pub(super) fn unused(&self, dirs: &[PathBuf]) -> Vec<&Path> {
+    /// volume. A volume with the directory of the `bucket` is in use.
+    pub(super) fn unused(&self, dirs: &[PathBuf], bucket: Option<&Path>) -> Vec<&Path> {
         let usual = self.candidates(None);
         let is_volatile = !self.volatile(dirs).is_empty();
         let may_be_for_data = |mount: &Mount| {
@@ -116,8 +142,8 @@ impl<F: Fn(&Path) -> Content> Volumes<F> {
                 || is_volatile && mount.is_writable && !is_system
         };
         let is_used = |mount| {
-            dirs.iter()
-                .any(|dir| self.mounts.holder(dir) == Some(mount))
+            let mut used = dirs.iter().map(PathBuf::as_path).chain(bucket);
+            used.any(|dir| self.mounts.holder(dir) == Some(mount))
         };
         self.mounts
             .0
@@ -127,6 +153,37 @@ impl<F: Fn(&Path) -> Content> Volumes<F> {
             })
             .map(|mount| mount.point.as_path())
             .collect()
+    }
+
+    /// Fails if one of `dirs` ends with the container although one of the `unused` volumes is meant for
+    /// data: it is at or above a usual data path, or its content `suits_data`. The content is no evidence
+    /// against a tmpfs, with which the user has asked for data that does not last.
+    pub(super) fn check_unused(
+        &self,
+        dirs: &[PathBuf],
+        unused: &[&Path],
+        suits_data: impl Fn(&Path) -> bool,
+    ) -> Result<(), VolumeError> {
+        let usual = self.candidates(None);
+        let is_usual = |volume: &Path| {
+            usual.iter().any(|(_, mount)| mount.point == volume)
+                || PATHS
+                    .iter()
+                    .any(|(path, _)| Path::new(path).starts_with(volume))
+        };
+        for dir in self.volatile(dirs) {
+            let holder = self.mounts.holder(dir);
+            let is_in_memory = holder.is_some_and(|mount| mount.kind == Kind::Memory);
+            let is_for_data =
+                |volume: &&&Path| is_usual(volume) || !is_in_memory && suits_data(volume);
+            if let Some(volume) = unused.iter().find(is_for_data) {
+                return Err(VolumeError::Unused {
+                    dir: dir.clone(),
+                    volume: volume.to_path_buf(),
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Returns the directory on the user's volumes that holds Ottla's data, or else the most
@@ -277,7 +334,33 @@ mod tests {
             let case = (mounts, data, configured);
             let dirs = volumes.choose(&paths(configured), None).unwrap();
             assert_eq!(dirs, paths(chosen), "{case:?}");
-            assert_eq!(volumes.unused(&dirs), paths(unused), "{case:?}");
+            assert_eq!(volumes.unused(&dirs, None), paths(unused), "{case:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_refuses_to_lose_data_beside_a_volume_that_is_meant_for_it() {
+        for (mounts, dirs, refused) in [
+            ("/empty", OWN, "/empty"),
+            ("/scripts /empty", "/tmp/logs", "/empty"),
+            ("/tmp", OWN, "/tmp"),
+            (CP, "/a /b", CP),
+            ("/a /bitnami", "/a /journal", "/bitnami"),
+            ("~/tmp /bitnami", "/tmp/logs", "/bitnami"),
+            ("", OWN, ""),
+            ("/scripts /var/log/empty /etc/empty /bucket/empty", OWN, ""),
+            ("/a /empty /bitnami", "/a", ""),
+            ("~/tmp /empty", "/tmp/logs", ""),
+        ] {
+            let volumes = volumes(mounts, "");
+            let dirs = paths(dirs);
+            let unused = volumes.unused(&dirs, Some(Path::new("/bucket/empty/a")));
+            let checked = volumes.check_unused(&dirs, &unused, |path| path.ends_with("empty"));
+            let named = match checked {
+                Err(VolumeError::Unused { volume, .. }) => volume,
+                other => other.map(|()| PathBuf::new()).unwrap(),
+            };
+            assert_eq!(named, Path::new(refused), "{mounts}, {dirs:?}");
         }
     }
 

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_config::{ConfigFile, Listener, ServerConfig, Sources, address};
+use ottla_config::{ConfigFile, Listener, ServerConfig, Site, Sources, address};
 
 use super::docker::{Container, Docker, items, text};
 use crate::error::{ChaosError, Context, Result};
@@ -110,6 +110,7 @@ pub(super) async fn configuration(docker: &Docker, container: &Container) -> Res
         overrides: values_of(&arguments, "--override"),
         hostname: container.hostname().to_owned(),
         file: None,
+        site: Site::Image,
     };
     if let Some(path) = &path {
         let name = path.display().to_string();
