@@ -56,7 +56,7 @@ costs *ARGUMENTS:
     bash -c '. deploy/prepare.sh && prepare_build && cargo run --profile quick --package ottla-costs -- count docs/internals/costs-quick.tsv {{ ARGUMENTS }}'
     {{ cargo }} run --release --package ottla-costs -- count {{ ARGUMENTS }}
 
-# Checks a recorded history for lost, duplicated or reordered records (docs/internals/verifier.md).
+# Checks a recorded history for lost, duplicated or reordered records (crates/tools/verifier/README.md).
 verify HISTORY:
     {{ cargo }} run --profile {{ profile }} --package ottla-verifier -- {{ HISTORY }}
 
@@ -86,7 +86,7 @@ sim-hunt MINUTES:
 model *BOUNDS:
     {{ cargo }} run --release --package ottla-model -- {{ BOUNDS }}
 
-# Checks that the tests detect each injected bug (docs/internals/mutants.md).
+# Checks that the tests detect each injected bug (tests/faults/mutants/README.md).
 mutants *ARGUMENTS:
     {{ cargo }} build --profile {{ profile }} --package ottla-verifier
     tests/python.sh -m faults.mutants {{ ARGUMENTS }}

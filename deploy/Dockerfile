@@ -1,4 +1,4 @@
-# An image that runs Ottla as an unprivileged user, and stands in for Kafka's images (docs/guide/docker.md).
+# An image that runs Ottla as an unprivileged user, and stands in for Kafka's images (docs/guide/from-kafka.md).
 # From the root of a clone, this compiles Ottla: docker build --file deploy/Dockerfile --tag ottla .
 # deploy/build-image.sh uses only the first stage, and adds a binary of the host.
 ARG BASE_IMAGE=debian:bookworm-slim

@@ -1,4 +1,4 @@
-# Gives each node of docker-compose.yml a volume for its journal (docs/operations/journal-volume.md):
+# Gives each node of docker-compose.yml a volume for its journal (docs/operations/hardware.md#a-volume-for-the-journal):
 #
 #     JOURNAL_1=/mnt/journal-1 JOURNAL_2=/mnt/journal-2 JOURNAL_3=/mnt/journal-3 \
 #         ./up.sh -f docker-compose.yml -f docker-compose.journal.yml

@@ -26,7 +26,7 @@ storage:
   size: 100Gi
   className: ""
   # A second volume for each broker's journal, such as 1Gi. It raises the throughput of small batches.
-  # docs/operations/journal-volume.md says how to add or remove it later.
+  # docs/operations/hardware.md#a-volume-for-the-journal says how to add or remove it later.
   journalSize: ""
   journalClassName: ""
   # Lets a scale-up use existing claims. Only for brokers that were removed without being decommissioned.

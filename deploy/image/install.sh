@@ -1,5 +1,6 @@
 #!/bin/bash
-# Run by the Dockerfile: gives the image the paths of apache/kafka, confluentinc/cp-kafka and bitnami/kafka (ADR 57).
+# Run by the Dockerfile: gives the image the paths of apache/kafka, confluentinc/cp-kafka and bitnami/kafka
+# (crates/node/server/src/image.rs).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 

@@ -142,7 +142,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Retention and compaction are on hold, so the disks fill up."
-          runbook: docs/operations/runbook.md#ottlaretentionheld
+          runbook: docs/operations/monitoring.md#ottlaretentionheld
 
       - alert: OttlaBackupStale
         expr: min by (kafka_cluster) (ottla_backup_age_seconds) > 600

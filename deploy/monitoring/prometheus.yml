@@ -1,4 +1,4 @@
-# Scrapes the cluster of ../docker-compose.yml. See docs/guide/monitoring.md.
+# Scrapes the cluster of ../docker-compose.yml. See docs/operations/monitoring.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

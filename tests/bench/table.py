@@ -112,7 +112,7 @@ WORKLOADS = (
     Workload("neighbours/logins", neighbours.logins, neighbours.setup_logins, _DEFAULTS, warm_up=2),
     Workload("soak", soak.measure, rounds=1),
 
-    # The figures of docs/reference/reliability.md.
+    # The figures of docs/reference/guarantees.md.
     _figure("figures/broker-killed", failover.broker_killed, steady.setup, other_targets=("kafka", "compose")),
     _figure("figures/broker-paused", failover.broker_paused, steady.setup),
     _figure("figures/controller-killed", failover.controller_killed, Run.start),

@@ -1,4 +1,4 @@
-"""Checks failover and recovery times against the hard limits in docs/reference/reliability.md."""
+"""Checks failover and recovery times against the hard limits in docs/reference/guarantees.md."""
 
 from collections.abc import Callable
 

@@ -35,7 +35,8 @@ def test_a_second_faust_worker_restores_the_totals_of_the_first_from_the_changel
             "--without-web", "--loglevel=info",
             PYTHONPATH=str(packages), BROKER_URL="kafka://" + bootstrap.replace(",", ";"),
         )
-        # A fetch that is in flight when the restore ends can still repeat a record: docs/guide/frameworks.md.
+        # A fetch that is in flight when the restore ends can still repeat a record:
+        # docs/guide/clients.md#known-client-bugs.
         apps.until("the table to be restored", lambda: "Worker ready" in apps.log(name))
         librdkafka.produce(bootstrap, "flights", half)
         for flight in half:

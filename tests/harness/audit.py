@@ -1,6 +1,6 @@
 """Checks a topic's log against the producer's acknowledgements.
 
-The guarantees are defined in docs/reference/reliability.md. Every acknowledged record is at its acknowledged offset
+The guarantees are defined in docs/reference/guarantees.md. Every acknowledged record is at its acknowledged offset
 (guarantee `acked-records-survive`). Records appear once and in send order (guarantee `idempotent-writes`). There are no
 offset gaps and no records that were never sent (guarantee `ordered-reads`).
 """

@@ -2,7 +2,7 @@
 
 An operation takes two lines: `invoke` assigns its id, and `ok`, `fail` (definitely not applied) or `info` (outcome
 unknown) completes it. Any other event is a one-line `note`. Each line is a single write, so several processes can
-append to one file. See docs/internals/verifier.md and `crates/tools/verifier/src/format.rs`.
+append to one file. See crates/tools/verifier/README.md and `crates/tools/verifier/src/format.rs`.
 """
 
 import json

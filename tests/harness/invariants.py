@@ -1,4 +1,4 @@
-"""Checks the invariants of docs/reference/reliability.md on a live cluster with `ottla cluster debug-check`."""
+"""Checks the invariants of docs/reference/guarantees.md on a live cluster with `ottla cluster debug-check`."""
 
 from harness.cluster import Cluster
 

@@ -1,4 +1,5 @@
-//! Tells the server whether it is optimized, which it logs at startup (ADR 38).
+//! Tells the server whether it is optimized, which it logs at startup
+//! (docs/CONTRIBUTING.md#build-profiles).
 
 fn main() {
     let level = std::env::var("OPT_LEVEL").unwrap_or_default();

@@ -1,4 +1,7 @@
-"""Checks that saturated CPUs and slow syncs cause no demotion, fencing or change of controller (ADR 44)."""
+"""Checks that saturated CPUs and slow syncs cause no demotion, fencing or change of controller.
+
+See docs/internals/replication.md#session-timeout.
+"""
 
 import os
 import random

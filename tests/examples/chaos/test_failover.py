@@ -1,4 +1,4 @@
-"""A test with the fixture `ottla` of the wheel (docs/guide/pytest.md)."""
+"""A test with the fixture `ottla` of the wheel (docs/guide/chaos.md#pytest)."""
 
 import pytest
 from confluent_kafka import Producer

@@ -1,4 +1,4 @@
-"""docs/guide/balancing.md on real processes (guarantees `safe-reassignment`, `disk-failure-isolation`)."""
+"""docs/operations/maintenance.md on real processes (guarantees `safe-reassignment`, `disk-failure-isolation`)."""
 
 import random
 import shutil

@@ -1,1 +1,1 @@
-"""Injects random faults into a cluster under load and verifies the client history (docs/internals/chaos.md)."""
+"""Injects random faults into a cluster under load and verifies the client history (docs/internals/testing.md#chaos)."""

@@ -1,7 +1,7 @@
 """Run `ottla chaos` with the faults that need root, and with librdkafka clients beside its own workload.
 
 A run is a series of episodes, each with its own cluster and seed. Other options, such as --faults, --hold and
---scenario, are passed to `ottla chaos`. See docs/internals/chaos.md.
+--scenario, are passed to `ottla chaos`. See docs/internals/testing.md#chaos.
 """
 
 import argparse

@@ -71,7 +71,7 @@ class Copier:
     def _new_producer(self) -> Producer:
         producer = Producer({
             "transactional.id": self._instance, "transaction.timeout.ms": 10_000, **self._client,
-            # Ends a hang inside librdkafka: see "Known client bugs" in docs/reference/reliability.md.
+            # Ends a hang inside librdkafka: see docs/guide/clients.md#known-client-bugs.
             "connections.max.idle.ms": 3000,
         })
         producer.init_transactions(30)

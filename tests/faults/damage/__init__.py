@@ -1,1 +1,1 @@
-"""Damage to any one file of a node that is down (docs/operations/damaged-files.md)."""
+"""Damage to any one file of a node that is down (docs/operations/recovery.md#damaged-files)."""

@@ -1,6 +1,6 @@
 """Power losses on real file systems while segments roll, expire and are compacted.
 
-See docs/operations/file-systems.md.
+See docs/operations/hardware.md#file-systems.
 """
 
 import errno

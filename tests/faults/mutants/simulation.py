@@ -18,7 +18,7 @@ class SimResult:
     """The simulation result for one mutant or for the baseline."""
 
     name: str
-    #: Id of the violated guarantee in docs/reference/reliability.md, or None if nothing was detected.
+    #: Id of the violated guarantee in docs/reference/guarantees.md, or None if nothing was detected.
     caught_by: str | None
     says: str
     seeds: int

@@ -1,4 +1,7 @@
-"""A leader that was replaced without its knowledge reports to producers whether their batches survived (ADR 54)."""
+"""A leader that was replaced without its knowledge reports to producers whether their batches survived.
+
+See docs/internals/replication.md#no-worse-than-kafka.
+"""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -1,6 +1,6 @@
 """The surviving brokers make clients refresh metadata when a leader freezes, and still list a fenced broker.
 
-See ADR 41 and ADR 54.
+See docs/internals/replication.md#refresh-hints and docs/internals/replication.md#no-worse-than-kafka.
 """
 
 import itertools

@@ -17,7 +17,7 @@ from harness.ottla import OttlaProcesses
 from harness.replicas import unequal
 from harness.waiting import LimitExceeded, until
 
-#: Hard limits of docs/reference/reliability.md, in seconds.
+#: Hard limits of docs/reference/guarantees.md, in seconds.
 FAILOVER_LIMIT_S = 10.0  # Leader failover (guarantee `fast-failover`).
 FOLLOWER_LIMIT_S = 15.0  # Produce stall after a follower fails (guarantee `fast-failover`).
 CONTROLLER_LIMIT_S = 6.0  # Controller failover (guarantee `fast-failover`).

@@ -1,1 +1,1 @@
-"""Tests the procedures in docs/operations/procedures.md."""
+"""Tests the procedures in docs/operations/."""

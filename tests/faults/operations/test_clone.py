@@ -1,4 +1,4 @@
-"""docs/operations/procedures.md: cloning a cluster beside its running original (guarantee `unique-node-identity`)."""
+"""docs/operations/backup.md: cloning a cluster beside its running original (guarantee `unique-node-identity`)."""
 
 import shutil
 from collections.abc import Iterator

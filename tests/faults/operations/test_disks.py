@@ -1,4 +1,4 @@
-"""docs/operations/disks.md: brokers with several log directories.
+"""docs/operations/hardware.md#several-disks: brokers with several log directories.
 
 See the guarantees `disk-failure-isolation`, `stale-disks-detected` and `safe-reassignment`.
 """

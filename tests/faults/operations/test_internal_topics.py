@@ -1,4 +1,4 @@
-"""docs/operations/deletion.md, "Internal topics" (guarantees `no-unrequested-deletion`, `full-disk-tolerance`)."""
+"""docs/guide/retention.md, "Internal topics" (guarantees `no-unrequested-deletion`, `full-disk-tolerance`)."""
 
 from pathlib import Path
 

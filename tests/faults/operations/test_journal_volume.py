@@ -1,4 +1,4 @@
-"""What an operator can do to a journal volume. See docs/operations/journal-volume.md."""
+"""What an operator can do to a journal volume. See docs/operations/hardware.md#a-volume-for-the-journal."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""docs/operations/procedures.md: replacing a disk, replacing a node, growing a cluster."""
+"""docs/operations/maintenance.md: replacing a disk, replacing a node, growing a cluster."""
 
 import json
 import shutil

@@ -43,7 +43,8 @@ def run(start_cluster: Callable[..., OttlaProcesses], has_fsync: bool) -> Scenar
         entry = struct.pack(">iq", 0, len(run.acknowledged))
         return any(entry in file.read_bytes() for file in cluster.data_dir(node).glob("ottla-high-watermarks.*"))
 
-    # Until the high watermarks are saved, followers cannot tell these records from writes in flight (ADR 63).
+    # Until the high watermarks are saved, followers cannot tell these records from writes in flight
+    # (docs/internals/replication.md#crash-or-loss).
     until("the saved high watermarks", LIMIT_S, lambda: all(map(has_saved_high_watermark, (1, 2, 3))))
     cluster.kill(2, 3)
     client = topics.admin(run.bootstrap)

@@ -1,4 +1,4 @@
-"""docs/operations/procedures.md: recovering a lost quorum (guarantee `safe-quorum-recovery`), and changing voters.
+"""docs/operations/recovery.md: recovering a lost quorum (guarantee `safe-quorum-recovery`), and changing voters.
 
 See the guarantee `durable-metadata`.
 """

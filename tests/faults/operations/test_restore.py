@@ -1,4 +1,4 @@
-"""The sections "Backup" and "Restore" of docs/operations/procedures.md: a stale data directory must not win.
+"""docs/operations/backup.md#restoring-a-copy: a stale data directory must not win.
 
 See the guarantee `stale-disks-detected`.
 """

@@ -1,4 +1,4 @@
-"""The section "Restoring a controller" of docs/operations/procedures.md: committed metadata survives.
+"""The section "Restoring a controller" of docs/operations/recovery.md: committed metadata survives.
 
 See the guarantee `durable-metadata`.
 """

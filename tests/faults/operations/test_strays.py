@@ -1,4 +1,4 @@
-"""docs/operations/procedures.md, "Stray partitions": a log is deleted only on evidence of deletion.
+"""docs/operations/recovery.md, "Stray partitions": a log is deleted only on evidence of deletion.
 
 See the guarantee `no-unrequested-deletion`.
 """

@@ -1,4 +1,4 @@
-"""docs/operations/deletion.md, "Undeleting a topic" (guarantee `complete-undelete`)."""
+"""docs/guide/retention.md, "Undeleting a topic" (guarantee `complete-undelete`)."""
 
 import shutil
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The section "Upgrading" of docs/operations/procedures.md.
+"""The section "Upgrading" of docs/operations/maintenance.md.
 
 A node that enables unstable feature levels plays the part of a newer binary.
 """

@@ -38,7 +38,7 @@ _STALL_MS = 3_000
 _CLIENT_CONFIG = {"librdkafka": {
     # Always write debug logs, because a stuck member is rare and hard to reproduce.
     "debug": "cgrp,protocol,broker", "log_level": 7,
-    # Avoids a deadlock inside librdkafka: see "Known client bugs" in docs/reference/reliability.md.
+    # Avoids a deadlock inside librdkafka: see docs/guide/clients.md#known-client-bugs.
     "metadata.recovery.strategy": "none",
 }}
 #: Seconds of undisturbed load between restarts.

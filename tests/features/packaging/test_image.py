@@ -1,4 +1,7 @@
-"""Where the image keeps its data, which commands it runs, and what it does with ZooKeeper's settings (ADR 57)."""
+"""Where the image keeps its data, which commands it runs, and what it does with ZooKeeper's settings.
+
+See crates/node/server/src/image.rs.
+"""
 
 import os
 import re

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.full
 
 Java = Callable[..., str]
 VALUES = [None, True, 1, 2**31, 2**63, 1.5, 1e300, "", "A", "1.5", "NaN", "Ā", [], [1], {}, {"key": "A"}]
-#: Java's errors for the rules that the registry does not enforce; see docs/guide/schema-formats.md.
+#: Java's errors for the rules that the registry does not enforce; see docs/guide/schemas.md.
 UNENFORCED = [
     "Namespace part",
 ]

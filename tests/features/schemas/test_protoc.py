@@ -23,7 +23,7 @@ from harness.cli import Cli
 
 STANDARD = Path(grpc_tools.__file__).parent / "_proto"
 GOOGLEAPIS = Path(http_pb2.__file__).parents[2]
-#: protoc's errors for the rules that the registry does not enforce; see docs/guide/schema-formats.md.
+#: protoc's errors for the rules that the registry does not enforce; see docs/guide/schemas.md.
 UNENFORCED = ["features.enforce_naming_style"]
 
 

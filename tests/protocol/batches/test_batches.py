@@ -1,5 +1,6 @@
-"""Ottla treats every generated batch as Kafka does, except where `expected` says otherwise (ADR 10).
+"""Ottla treats every generated batch as Kafka does, except where `expected` says otherwise.
 
+See crates/common/records/src/admit.rs.
 kafka.tsv holds what Apache Kafka 4.3.1 did. The full tier checks the table against the real one, and with
 `UPDATE_TABLES=1` rewrites it.
 """

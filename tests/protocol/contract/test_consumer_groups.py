@@ -1,6 +1,6 @@
 """Checks that consumer groups (KIP-848), share group members and group configs behave as on Apache Kafka.
 
-Deliberate differences test `is_kafka`; docs/guide/consumer-groups.md explains them.
+Deliberate differences test `is_kafka`; docs/guide/groups.md explains them.
 """
 
 import struct

@@ -1,4 +1,7 @@
-"""A fetch session skips the partitions that have not changed, and misses no acknowledged record (ADR 76)."""
+"""A fetch session skips the partitions that have not changed, and misses no acknowledged record.
+
+See crates/broker/broker/src/fetch/quiet.rs.
+"""
 
 import pytest
 

@@ -260,7 +260,7 @@ impl Mailbox {
     /// then runs a round for a single request.
     ///
     /// If only acknowledgements are queued, the relay runs the round itself by calling `count_acks`
-    /// (ADR 69).
+    /// (docs/internals/replication.md#acknowledgements).
     pub(crate) async fn relay_wakes(&self, count_acks: impl Fn(QueuedAcks) -> NextTimer) {
         struct Stop<'a>(&'a Mailbox);
         impl Drop for Stop<'_> {

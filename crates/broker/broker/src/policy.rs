@@ -3,12 +3,12 @@
 //!
 //! | feature | policy |
 //! |---|---|
-//! | a mirror (ADR 50) | an importer extends the log; it starts where the source's does, and is compacted only below the stable offset |
+//! | a mirror (docs/internals/copies.md#mirrors) | an importer extends the log; it starts where the source's does, and is compacted only below the stable offset |
 //! | a promoted mirror | the copied records end at the consistent cut, and the transactions that are open there are ended |
-//! | a restore (ADR 49) | an importer replaces the log |
-//! | an undeleted topic (ADR 33) | the markers that it has missed are appended |
+//! | a restore (docs/internals/copies.md#restore-points) | an importer replaces the log |
+//! | an undeleted topic (docs/internals/metadata.md#soft-deletion) | the markers that it has missed are appended |
 //! | metadata that went back in time | nothing is compacted until an operator releases the hold |
-//! | the bucket (ADR 48) | the metadata owns the log start offset, and only uploaded records are deleted early |
+//! | the bucket (docs/internals/copies.md#remote-logs) | the metadata owns the log start offset, and only uploaded records are deleted early |
 //!
 //! Several can apply at once: a restored cluster can have mirrors, and a promoted topic can be undeleted.
 //!
@@ -177,7 +177,7 @@ fn remote_state(facts: &Facts<'_>, has_producers: bool) -> Option<RemoteState> {
     })
 }
 
-/// A replica's knowledge of its partition's remote log (ADR 48).
+/// A replica's knowledge of its partition's remote log (docs/internals/copies.md#remote-logs).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RemoteState {
     pub log: RemoteLog,

@@ -94,7 +94,8 @@ impl Broker {
     }
 
     /// Serves replication and the given gRPC `services` on the connections of other brokers.
-    // Not generic, so that this crate compiles the replica streams and not the caller (ADR 38).
+    // Not generic, so that this crate compiles the replica streams and not the caller
+    // (docs/CONTRIBUTING.md#build-profiles).
     pub fn serve_peers(&self, connections: BoxStream<'static, Connection>, services: Routes) {
         let streams = Arc::clone(&self.parts.peers.streams);
         let serving = serve_replication(streams, services, connections);

@@ -171,7 +171,8 @@ impl Shard {
     }
 
     /// Runs a round that handles only follower acknowledgements. Such a round does no disk I/O,
-    /// which the simulator checks, so a network thread may run it (ADR 69).
+    /// which the simulator checks, so a network thread may run it
+    /// (docs/internals/replication.md#acknowledgements).
     pub(crate) fn count_acks(&mut self, acks: QueuedAcks) -> NextTimer {
         let now = self.now();
         let next_tick = self.next_tick;

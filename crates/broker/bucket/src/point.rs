@@ -1,4 +1,4 @@
-//! Restore points (ADR 49).
+//! Restore points (docs/internals/copies.md#restore-points).
 
 use serde::{Deserialize, Serialize};
 

@@ -301,7 +301,7 @@ impl Bucket {
     }
 
     // The `load_*` functions return boxed futures, because every calling crate would compile an
-    // `async fn` again (ADR 38).
+    // `async fn` again (docs/CONTRIBUTING.md#build-profiles).
     fn load_manifest(
         &self,
         id: PartitionId,

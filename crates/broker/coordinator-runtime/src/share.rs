@@ -1,4 +1,5 @@
-//! Serves share consumers on the partition leaders (KIP-932, ADR 26).
+//! Serves share consumers on the partition leaders (KIP-932,
+//! docs/internals/coordinators.md#share-state).
 //!
 //! This module drives the state machines of [`ottla_coordinator::share`] with log reads, timers and
 //! calls to other brokers. It uses only the broker's clock and a [`ShareHost`], so the simulator

@@ -1,6 +1,7 @@
 //! The rules for advancing a *consistent cut*: one end offset per partition, chosen so that every
-//! transaction is whole or absent. Restore points and mirrors both use them (ADR 60, guarantees
-//! `consistent-restore`, `consistent-mirror`).
+//! transaction is whole or absent. Restore points and mirrors both use them
+//! (docs/internals/copies.md#advancing-a-cut, guarantees `consistent-restore`,
+//! `consistent-mirror`).
 //!
 //! A *reading* is a set of end offsets that were read from the original cluster in the order of
 //! [`Step`]. If the copies of some partitions lack records of a reading, [`Ties`] decides which

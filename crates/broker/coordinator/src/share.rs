@@ -1,4 +1,4 @@
-//! Record delivery in share groups (KIP-932, ADR 26).
+//! Record delivery in share groups (KIP-932, docs/internals/coordinators.md#share-state).
 //!
 //! A share partition is one group's view of one topic partition. The partition's leader locks its
 //! records and applies acknowledgements ([`SharePartition`]), and synchronizes the result with the

@@ -1,5 +1,5 @@
 //! Rebuilds the groups and transactions of a mirror's source cluster from copies of its internal
-//! topics (ADR 50).
+//! topics (docs/internals/copies.md#mirrors).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Copies another cluster through the client protocol, and promotes the copy (ADR 50).
+//! Copies another cluster through the client protocol, and promotes the copy
+//! (docs/internals/copies.md#mirrors).
 //!
 //! Every broker fetches the mirrored partitions that it leads (`pull.rs`). One broker also runs
 //! each mirror's control loop, in rounds (`runner.rs`). It follows the source's topics and

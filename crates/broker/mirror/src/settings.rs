@@ -1,4 +1,8 @@
 //! Reads the source's configs, ACLs and quotas, and leaves out what cannot work here.
+//!
+//! Each ACL is narrowed to the topics that are copied, so that a mirror of one topic grants nothing
+//! on the others. Group ACLs are not narrowed to the source's current groups, because the metadata
+//! would change with every new group.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! Decides why a group does not consume (ADR 83). No I/O: the monitor gathers the [`Evidence`].
+//! Decides why a group does not consume (docs/internals/coordinators.md#diagnosis-of-groups). No
+//! I/O: the monitor gathers the [`Evidence`].
 //!
 //! A rule returns a diagnosis only if the evidence rules out the harmless explanations that we know
 //! of. If no rule does, `progress.rs` says whether the group is known to be healthy.

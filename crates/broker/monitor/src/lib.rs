@@ -1,8 +1,9 @@
 //! Measures consumer lag and throughput on each broker, diagnoses groups, and gathers the results
 //! from all brokers.
 //!
-//! A group's coordinator measures its lag by asking the partition leaders (ADR 29), and diagnoses
-//! it by asking all brokers for their [`ActivityLog`] (ADR 83). Start at [`Monitor`].
+//! A group's coordinator measures its lag by asking the partition leaders
+//! (docs/internals/coordinators.md#consumer-lag), and diagnoses it by asking all brokers for their
+//! [`ActivityLog`] (docs/internals/coordinators.md#diagnosis-of-groups). Start at [`Monitor`].
 //!
 //! # Invariants
 //! * A broker reports only the groups that it coordinates and the partitions that it leads.

@@ -42,7 +42,8 @@ impl<'a> Context<'a> {
 
     /// Returns whether the high watermark is persisted soon after it advances, instead of only at
     /// the periodic checkpoint. After an outage, the saved value shows whether a truncation loses
-    /// committed records (ADR 63). Below feature level 4, only topics with fsync do this.
+    /// committed records (docs/internals/replication.md#crash-or-loss). Below feature level 4, only
+    /// topics with fsync do this.
     pub(crate) fn saves_high_watermark(self) -> bool {
         self.metadata.leader_flushes || self.log.disk().log_dir().level() >= Level::V4
     }

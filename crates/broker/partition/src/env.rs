@@ -151,7 +151,8 @@ pub trait Disk: Send + Sync {
     /// Signals that a log with files has a new view to checkpoint.
     fn on_view_published(&self);
 
-    /// Saves the replica's published high watermark soon (ADR 63).
+    /// Saves the replica's published high watermark soon
+    /// (docs/internals/replication.md#crash-or-loss).
     fn save_high_watermark(&self, replica: &Arc<PartitionHandle>);
 
     /// Checkpoints a log start offset, and later calls [`crate::Partition::on_log_start_persisted`].
@@ -233,7 +234,8 @@ pub enum Report {
         leader_epoch: LeaderEpoch,
         leader_log: Range<Offset>,
     },
-    /// The log is offline, and nothing shows that it is damaged (ADR 79).
+    /// The log is offline, and nothing shows that it is damaged
+    /// (docs/internals/replication.md#unknown-logs).
     Unopened,
     /// The log is offline, and may lack records.
     Failed,

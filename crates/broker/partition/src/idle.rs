@@ -1,4 +1,5 @@
-//! Decides how often a partition needs timer ticks: always, once a second, or never (ADR 43).
+//! Decides how often a partition needs timer ticks: always, once a second, or never
+//! (docs/internals/storage.md#idle-partitions).
 
 use ottla_replication::Replica;
 

@@ -63,11 +63,12 @@ pub enum CopyError {
     NotReset,
     #[error("the log has been in service since it was imported")]
     AlreadyInService,
-    /// Compaction of the source has removed tombstones or markers that this log still needs (ADR
-    /// 13).
+    /// Compaction of the source has removed tombstones or markers that this log still needs
+    /// (docs/internals/storage.md#compaction-marks).
     #[error("the log has missed expired tombstones or markers")]
     MissedTombstones,
-    /// A replica may have another version of the batches (ADR 60).
+    /// A replica may have another version of the batches
+    /// (docs/internals/copies.md#compacted-sources).
     #[error(
         "the source may have compacted these records, so their copy waits until the replica on broker {0} is back or has been replaced"
     )]

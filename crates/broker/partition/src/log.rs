@@ -1,7 +1,7 @@
 //! A replica's log on its disk: unwritten, open or offline, and its move to another disk.
 //!
 //! A replica that has never had a record takes part in replication without a log, and opens it for
-//! its first append (ADR 43).
+//! its first append (docs/internals/storage.md#idle-partitions).
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -290,7 +290,8 @@ impl LocalLog {
         Ok(Some(start))
     }
 
-    /// Frees the page cache of a follower without consumers (ADR 42). Call this after each flush.
+    /// Frees the page cache of a follower without consumers (docs/internals/storage.md#page-cache).
+    /// Call this after each flush.
     pub(crate) fn free_old_pages(&mut self, now: Now, is_follower: bool) {
         if let Some(pages) = self.get_mut().and_then(Log::take_old_pages)
             && is_follower

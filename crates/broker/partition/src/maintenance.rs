@@ -267,7 +267,7 @@ impl Partition {
     ///
     /// The replica keeps its role, its follower sessions and its pending requests, for which the
     /// switch has the effect of a flush. The new log has a new generation, so the results of work
-    /// that began on the old log are ignored (ADR 47).
+    /// that began on the old log are ignored (docs/internals/storage.md#several-disks).
     ///
     /// # Errors
     /// The switch has failed, and the replica stays on its disk.

@@ -1,4 +1,5 @@
-//! Tracks which followers serve consumers (KIP-392, ADR 46).
+//! Tracks which followers serve consumers (KIP-392,
+//! docs/internals/replication.md#fetching-from-followers).
 //!
 //! Each follower decides whether it can serve consumers, and sends this *offer* to its leader with
 //! every acknowledgement. The leader redirects consumers only to followers that have made an offer.

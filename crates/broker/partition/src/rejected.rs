@@ -1,5 +1,5 @@
 //! Tracks idempotent batches that were rejected with a retriable error (guarantee
-//! `idempotent-writes`, ADR 14).
+//! `idempotent-writes`, docs/internals/replication.md#rejected-batches).
 //!
 //! A producer has several batches in flight. The first may be rejected, for example because this
 //! broker is not the leader yet, and the next may arrive after that condition has cleared. The

@@ -2,7 +2,7 @@
 //!
 //! The new leader often has these batches. If they failed, a producer without idempotence would
 //! retry and store them twice. So this replica learns their outcome as a follower, and responds
-//! then (ADR 54).
+//! then (docs/internals/replication.md#no-worse-than-kafka).
 //!
 //! # Invariants
 //! * A batch succeeds only if the high watermark passes it before any truncation has reached it

@@ -1,4 +1,4 @@
-//! Limits the bytes that are in flight towards a disk (ADR 66).
+//! Limits the bytes that are in flight towards a disk (docs/internals/storage.md#slow-work).
 //!
 //! The page cache takes writes much faster than a disk. Without a limit, each flush of an
 //! overloaded disk would be larger than the one before, and hold up all other syncs for seconds.

@@ -1,6 +1,6 @@
-//! The continuous backup (ADR 49). One broker runs a round per backup interval: it takes a
-//! consistent cut of all partitions, has their leaders upload the records below it, and publishes a
-//! restore point.
+//! The continuous backup (docs/internals/copies.md#restore-points). One broker runs a round per
+//! backup interval: it takes a consistent cut of all partitions, has their leaders upload the
+//! records below it, and publishes a restore point.
 
 pub(crate) mod member;
 pub(crate) mod protocol;

@@ -1,4 +1,5 @@
-//! Deletes the objects that no restore point and no reader needs (ADR 48).
+//! Deletes the objects that no restore point and no reader needs
+//! (docs/internals/copies.md#remote-logs).
 //!
 //! # Invariants
 //! * The collector compares objects with a *basis*: the oldest restore point that is kept or,

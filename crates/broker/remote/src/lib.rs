@@ -1,5 +1,6 @@
-//! What a broker does with the bucket: it uploads the logs that it leads (ADR 48), takes part in
-//! backup rounds, downloads what is being restored (ADR 49), and reads older records for clients.
+//! What a broker does with the bucket: it uploads the logs that it leads
+//! (docs/internals/copies.md#remote-logs), takes part in backup rounds, downloads what is being
+//! restored (docs/internals/copies.md#restore-points), and reads older records for clients.
 //!
 //! Every task is a future that uses the broker's clock, so the simulator runs the same code.
 //!

@@ -1,4 +1,4 @@
-//! Restores a cluster or a topic from a restore point (ADR 49).
+//! Restores a cluster or a topic from a restore point (docs/internals/copies.md#restore-points).
 
 mod choice;
 mod coordinators;

@@ -23,7 +23,8 @@ pub(crate) fn remote_log(log: &LedLog) -> RemoteLog {
 }
 
 /// Returns whether the bucket may have values whose tombstones this replica has already removed.
-/// That can happen only if the leader changes during the first upload of a compacted log (ADR 13).
+/// That can happen only if the leader changes during the first upload of a compacted log
+/// (docs/internals/storage.md#compaction-marks).
 pub(crate) fn may_miss_tombstones(log: &LedLog) -> bool {
     let remote = remote_log(log);
     remote.start < remote.end

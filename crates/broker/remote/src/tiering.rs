@@ -1,4 +1,5 @@
-//! Keeps the remote logs of the partitions that this broker leads up to date (ADR 48).
+//! Keeps the remote logs of the partitions that this broker leads up to date
+//! (docs/internals/copies.md#remote-logs).
 //!
 //! # Invariant
 //! At most one job per partition runs at a time, and it commits its change of the remote log before

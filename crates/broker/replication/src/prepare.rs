@@ -28,7 +28,8 @@ pub struct LogBounds {
     pub new_leader_end: Offset,
 }
 
-/// The end of the records that a log keeps of those copied from another cluster (ADR 50).
+/// The end of the records that a log keeps of those copied from another cluster
+/// (docs/internals/copies.md#mirrors).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Cut {
     pub offset: Offset,

@@ -36,7 +36,8 @@ pub enum Request {
         start: Offset,
         keep_from: Option<Offset>,
     },
-    /// The leader has compacted away tombstones or markers that this log never received (ADR 13).
+    /// The leader has compacted away tombstones or markers that this log never received
+    /// (docs/internals/storage.md#compaction-marks).
     MissedTombstones,
     /// The log is corrupt, and another replica leads in a new epoch.
     Corruption,

@@ -75,7 +75,8 @@ impl Elections {
     /// Like [`Elections::stray_kind`], for a follower whose saved high watermark shows that the leader
     /// has every committed record. `last_epoch` is the leader epoch of one of its last records. After
     /// any crash, records that were still in flight exist on some replicas only, which is no loss,
-    /// unless the election after the outage was not clean (ADR 63).
+    /// unless the election after the outage was not clean
+    /// (docs/internals/replication.md#crash-or-loss).
     #[must_use]
     pub fn kind_of_uncommitted(self, outage: Outage, last_epoch: Option<LeaderEpoch>) -> StrayKind {
         if !self.is_longest_log && last_epoch.is_some_and(|last| outage.is_known_since(last)) {

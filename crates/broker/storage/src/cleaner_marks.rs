@@ -1,4 +1,5 @@
-//! Three offsets that describe how far a log is compacted, and the file that stores them (ADR 13).
+//! Three offsets that describe how far a log is compacted, and the file that stores them
+//! (docs/internals/storage.md#compaction-marks).
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! The file changes that put a compacted segment in the place of its inputs (ADR 62).
+//! The file changes that put a compacted segment in the place of its inputs
+//! (docs/internals/storage.md#directory-changes).
 //!
 //! The log's owner commits the swap by renaming the output to `.swap`, and reads the output from
 //! then on. The remaining steps need syncs between them, so the cleaner's thread runs them. After a

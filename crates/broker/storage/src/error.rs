@@ -277,7 +277,7 @@ pub enum LogDirError {
         "the node was not stopped cleanly, and the newest records of {dir} may be only in its journal, \
          which was in the directory {name} of ottla.journal.dir and is not there now: start with the \
          journal volume that was used last. If that is lost for good, remove {control}, and each log \
-         is repaired from its other replicas (docs/operations/journal-volume.md)",
+         is repaired from its other replicas (docs/operations/hardware.md#a-volume-for-the-journal)",
         dir = .control.parent().unwrap_or(control).display(),
         control = .control.display()
     )]

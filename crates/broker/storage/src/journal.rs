@@ -2,8 +2,8 @@
 //!
 //! An append is written to its segment file. A journal sync then copies the batches to a
 //! preallocated journal file and fsyncs only that file. Segments are synced in the background, which
-//! frees the journal files for reuse (ADR 72). The files are in the log directory, or on a journal
-//! volume (`volume.rs`).
+//! frees the journal files for reuse (docs/internals/storage.md#the-journal). The files are in the
+//! log directory, or on a journal volume (`volume.rs`).
 //!
 //! # Invariants (guarantee `crash-recovery`)
 //! * Blocks have consecutive numbers. The control file names the first block that a replay needs,

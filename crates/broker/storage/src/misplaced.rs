@@ -1,4 +1,5 @@
-//! Finds a batch whose base offset has changed although it overlaps no neighbour (ADR 73).
+//! Finds a batch whose base offset has changed although it overlaps no neighbour
+//! (docs/internals/storage.md#second-sources).
 //!
 //! No CRC covers a base offset, and next to a compaction gap a batch has room to move. So the offset
 //! index has an entry for each batch next to a gap. If the two disagree and both fit between the

@@ -1,5 +1,5 @@
 //! A test write and fsync that measure how fast a directory's disk is, even while it is idle
-//! (ADR 58).
+//! (docs/internals/replication.md#slow-nodes).
 
 use std::{path::Path, sync::Arc};
 

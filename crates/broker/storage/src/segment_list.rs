@@ -1,5 +1,6 @@
 //! `ottla-segments`: what a log knows of its segments, under a checksum. With it, a start reads
-//! nothing of a sealed segment but its size, and a lookup by time skips whole segments (ADR 73).
+//! nothing of a sealed segment but its size, and a lookup by time skips whole segments
+//! (docs/internals/storage.md#second-sources).
 //!
 //! ```text
 //! envelope header, CRC-32C of `leader-epoch-checkpoint` u32, offset below which that file is

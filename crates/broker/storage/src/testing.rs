@@ -1,8 +1,9 @@
 //! An in-memory file system that simulates full disks, I/O errors and power loss.
 //!
-//! The file system promises no more than POSIX (ADR 62). On power loss, each unsynced page and each
-//! unsynced directory change is kept or lost on its own. Only changes to the same name keep their
-//! order, and a rename is atomic. All choices are derived from a seed.
+//! The file system promises no more than POSIX (docs/internals/storage.md#directory-changes). On
+//! power loss, each unsynced page and each unsynced directory change is kept or lost on its own.
+//! Only changes to the same name keep their order, and a rename is atomic. All choices are derived
+//! from a seed.
 
 use std::io;
 use std::path::{Path, PathBuf};

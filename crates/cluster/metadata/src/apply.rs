@@ -5,8 +5,8 @@
 //!   writer.
 //! * A rejected command, or a rejected item of a command, has no effect.
 //! * At a released feature level, a command yields the same records in every version, because old
-//!   and new controllers apply the same log. A change of behaviour checks [`Image::level`] (ADR
-//!   35).
+//!   and new controllers apply the same log. A change of behaviour checks [`Image::level`]
+//!   (docs/internals/metadata.md#feature-levels).
 
 mod access;
 mod alter_partition;

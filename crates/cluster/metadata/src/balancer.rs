@@ -1,4 +1,5 @@
-//! Decides which replicas the active controller moves, and when (ADR 45).
+//! Decides which replicas the active controller moves, and when
+//! (docs/internals/metadata.md#the-balancer).
 //!
 //! No plan is stored: each round plans from the metadata, in which moves in progress count as done,
 //! and starts as many moves as the limits allow. A controller failover only restarts the timers.

@@ -230,15 +230,16 @@ pub struct Registration {
     /// Replicas that lost durable records (guarantee `leader-completeness`). Below feature level 4,
     /// also those whose log cannot be opened.
     pub damaged: BTreeSet<PartitionId>,
-    /// Replicas whose log cannot be opened, so that nothing is known about its records (ADR 79).
-    /// They are offline until the broker reports [`crate::ReplicaCondition::Found`].
+    /// Replicas whose log cannot be opened, so that nothing is known about its records
+    /// (docs/internals/replication.md#unknown-logs). They are offline until the broker reports
+    /// [`crate::ReplicaCondition::Found`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unopened: BTreeSet<PartitionId>,
     /// Replicas in the ISR or ELR whose directory does not exist (guarantee
     /// `stale-disks-detected`).
     pub missing: BTreeSet<PartitionId>,
     /// The replicas in `missing` that never had a record, as far as the broker's disks can tell
-    /// (ADR 63).
+    /// (docs/internals/replication.md#crash-or-loss).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unwritten: BTreeSet<PartitionId>,
     /// Set if the machine may have lost power since the broker last ran; holds the broker's default

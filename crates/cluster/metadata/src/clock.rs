@@ -1,4 +1,5 @@
-//! The cluster's clock: the median of the nodes' wall clocks (guarantee `no-early-expiry`, ADR 31).
+//! The cluster's clock: the median of the nodes' wall clocks (guarantee `no-early-expiry`,
+//! docs/internals/metadata.md#cluster-clock).
 //!
 //! Each heartbeat carries a broker's [`ClockReading`]. The active controller collects them in a
 //! [`ClockPoll`] and replies with the [`Medians`], from which the broker's [`NodeClock`] derives

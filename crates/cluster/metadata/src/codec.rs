@@ -1,5 +1,5 @@
 //! The network and disk encoding of commands, outcomes, records and images: a version byte, then
-//! MessagePack with field names (ADR 2).
+//! MessagePack with field names (docs/internals/metadata.md#encoding).
 //!
 //! This crate's types have `encode` and `decode` methods. The generic functions are for the
 //! messages of other crates.
@@ -35,8 +35,8 @@ pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 // `#[inline]` moves the code generation for these methods into the calling crates (controller and
 // controller client). Release builds optimize those crates for size, which compiles much faster.
-// The decoding that brokers need during a failover stays in this crate, optimized for speed (ADR
-// 38).
+// The decoding that brokers need during a failover stays in this crate, optimized for speed
+// (docs/CONTRIBUTING.md#build-profiles).
 macro_rules! codec {
     ($($name:ty),*) => {$(
         impl $name {

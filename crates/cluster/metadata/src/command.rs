@@ -139,7 +139,7 @@ pub enum Command {
         partitions: Vec<PartitionId>,
     },
     /// Reports replicas whose disk has failed, filled up or come back, on a broker that has or had
-    /// several log directories (ADR 47).
+    /// several log directories (docs/internals/storage.md#several-disks).
     ReportReplicas {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.

@@ -1,5 +1,5 @@
-//! The record of a broker, or of one of its disks, that was demoted for being slow or hung (ADR
-//! 58).
+//! The record of a broker, or of one of its disks, that was demoted for being slow or hung
+//! (docs/internals/replication.md#slow-nodes).
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -1,5 +1,5 @@
 //! The slow-node detector: decides which brokers and disks are demoted, and when a demotion ends
-//! (ADR 58).
+//! (docs/internals/replication.md#slow-nodes).
 //!
 //! Brokers measure their disks, shards and links with [`Gauge`]s and report [`Probes`]. The active
 //! controller compares them. This is a pure state machine: events carry their time.

@@ -1,4 +1,5 @@
-//! The state of replicas on brokers with several log directories (ADR 47).
+//! The state of replicas on brokers with several log directories
+//! (docs/internals/storage.md#several-disks).
 //!
 //! The metadata does not say which directory holds a replica. It marks only the replicas whose disk
 //! is full, and those whose log may be on a disk that the broker no longer runs on.

@@ -1,5 +1,5 @@
-//! The finalized level of `ottla.version`, and the level that each command and record needs (ADR
-//! 35).
+//! The finalized level of `ottla.version`, and the level that each command and record needs
+//! (docs/internals/metadata.md#feature-levels).
 //!
 //! # Invariants
 //! * The level never decreases.

@@ -1,5 +1,5 @@
 //! What replicas and controllers exchange to compare logs after an outage (guarantee
-//! `safe-truncation`, ADR 52).
+//! `safe-truncation`, docs/internals/replication.md#comparing-logs).
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Mirrors: read-only copies of another cluster's topics, which a promotion makes writable (ADR
-//! 50).
+//! Mirrors: read-only copies of another cluster's topics, which a promotion makes writable
+//! (docs/internals/copies.md#mirrors).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -162,7 +162,7 @@ impl PartitionRecord {
     }
 
     /// Returns the fault of the disk that holds this broker's replica, on a broker with several log
-    /// directories (ADR 47).
+    /// directories (docs/internals/storage.md#several-disks).
     pub fn disk_fault(&self, broker_id: BrokerId) -> Option<&DiskFault> {
         self.replicas.get(broker_id)?.disk_fault.as_deref()
     }
@@ -220,7 +220,7 @@ impl PartitionRecord {
     }
 
     /// Returns whether, since the partition last had a leader, an ISR or ELR member has reported
-    /// that its log was never created (ADR 63).
+    /// that its log was never created (docs/internals/replication.md#crash-or-loss).
     pub(crate) fn was_found_unwritten(&self) -> bool {
         self.leadership
             .vacancy()

@@ -1,5 +1,5 @@
-//! What the metadata knows of the bucket: each partition's remote log (ADR 48), and restores (ADR
-//! 49).
+//! What the metadata knows of the bucket: each partition's remote log
+//! (docs/internals/copies.md#remote-logs), and restores (docs/internals/copies.md#restore-points).
 
 use std::{collections::BTreeMap, sync::Arc};
 

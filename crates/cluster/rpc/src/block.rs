@@ -1,5 +1,5 @@
 //! The block encoding of the replica stream: the appends, offsets or acknowledgements of many
-//! partitions as rows of a fixed size (ADR 67).
+//! partitions as rows of a fixed size (docs/internals/replication.md#blocks).
 //!
 //! A row says exactly what a [`Frame`] or an [`Ack`] would, and costs far less to encode and
 //! decode. `proto/replication.proto` has the layouts.

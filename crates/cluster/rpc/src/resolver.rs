@@ -1,4 +1,5 @@
-//! Resolves the names of other nodes in the background, and keeps each name's last answer (ADR 58).
+//! Resolves the names of other nodes in the background, and keeps each name's last answer
+//! (docs/internals/replication.md#slow-nodes).
 //!
 //! Every use starts a lookup, so a changed address takes effect at once while lookups are fast.
 //!

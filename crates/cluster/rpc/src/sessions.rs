@@ -1,7 +1,8 @@
 //! The expiry of SASL sessions between nodes.
 //!
-//! A broken connection signals a dead node (ADR 4), so a node must not reconnect to log in again.
-//! Instead, a login on a second connection renews all sessions of that principal and address.
+//! A broken connection signals a dead node (docs/internals/replication.md#fast-failover), so a node
+//! must not reconnect to log in again. Instead, a login on a second connection renews all sessions
+//! of that principal and address.
 
 use std::{
     collections::HashMap,

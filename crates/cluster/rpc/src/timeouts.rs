@@ -1,5 +1,5 @@
 //! Adaptive timeouts for the steps of opening a stream to another node, kept separately for each
-//! address (ADR 58).
+//! address (docs/internals/replication.md#slow-nodes).
 //!
 //! # Invariant
 //! A slow or silent address never extends the timeouts of another address.

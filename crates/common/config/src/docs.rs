@@ -20,7 +20,7 @@ environment, then the file, then the default. For keys that affect durability or
 - In the environment a key is written as in Kafka's official image: `KAFKA_NODE_ID` is `node.id`,
   `__` stands for `_` and `___` for `-`; `CLUSTER_ID` is `cluster.id`. Bitnami's `KAFKA_CFG_…`
   (which wins over `KAFKA_…`), `KAFKA_KRAFT_CLUSTER_ID` and `KAFKA_INITIAL_CONTROLLERS` work too.
-  A secured node reads the security settings of [one image](../guide/docker.md#security) only.
+  A secured node reads the security settings of [one image](../guide/from-kafka.md#security) only.
   Without `listeners`, the ports of `KAFKA_ADVERTISED_LISTENERS` are bound on every interface.
 - An invalid value stops the start. An unknown or removed key gets a warning with the nearest known
   key; it is an error if it starts with `ottla.` or looks like a misspelt security key. A file that
@@ -40,7 +40,7 @@ environment, then the file, then the default. For keys that affect durability or
   them, need a restart.
 - The listeners in `controller.listener.names` carry controller traffic; all others serve Kafka
   clients. The inter-broker listener also serves replication, on the same port. Nodes
-  [log in and are authorized](../operations/securing.md#connections-between-nodes) as that listener requires, and have
+  [log in and are authorized](../operations/security.md#connections-between-nodes) as that listener requires, and have
   [connection limits](limits.md) of their own. Without an authorizer, any client of that listener can act as a node.
 
 A complete file for node 1 of 3:
@@ -67,7 +67,7 @@ No format step is needed. A quorum forms once all of its controllers are running
 | several bootstrap servers on a controller | These are the voters, so every controller needs the same, complete list. At its first start the node waits for each address to report its node id, and stores the ids. To change the id at an address, use `controller.quorum.voters`. |
 | one bootstrap server on a controller, as in Kafka's stock file | A quorum of one, if the address is the node's own and either `node.id=1` or the directory was formatted with `--standalone`. Other nodes refuse to start, so copies of one file cannot form several clusters. |
 | no role, quorum or ZooKeeper key | A single node, by default node 1 on `localhost:9092`, which outside the image only this machine can reach. It refuses a directory of a larger cluster. Without `listeners`, it also refuses a directory that was served with TLS or SASL. |
-| a `zookeeper.*` key without `process.roles` | A single node, [if it is the only broker](../guide/docker.md#files-with-zookeeper). Otherwise it refuses to start and prints the lines to use instead. |
+| a `zookeeper.*` key without `process.roles` | A single node, [if it is the only broker](../guide/from-kafka.md#files-with-zookeeper). Otherwise it refuses to start and prints the lines to use instead. |
 ";
 
 pub fn configuration_markdown() -> String {

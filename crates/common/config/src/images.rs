@@ -1,8 +1,13 @@
-//! Stands in for one of the container images that Ottla's image replaces (ADRs 65 and 78).
+//! Stands in for one of the container images that Ottla's image replaces.
 //!
 //! `stand_in.rs` decides which image that is, and which lines it would not read. This file translates
 //! the images' own variables. They are not Kafka configs, so the loader first collects them as unknown
 //! keys. `tests/image_security.rs` has the mapping as a table.
+//!
+//! Compose files keep lines from an image that they used before, so merging all images' variables
+//! could admit a client. Settings that do not concern security are merged, because ignoring
+//! `log.dirs` or a retention time could lose data. A variable that names the image would make users
+//! change more than `image:`.
 //!
 //! # Invariant
 //! No setting that the original image ignores admits a client, and there is no default password.

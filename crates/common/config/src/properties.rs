@@ -1,5 +1,5 @@
 //! Parses UTF-8 `.properties` files with the `java-properties` crate, working around three inputs
-//! that it handles differently from Java (`findings/java-properties-differs-from-java.sh`).
+//! that it handles differently from Java (`tests/findings/java-properties-differs-from-java.sh`).
 
 use java_properties::{LineContent, PropertiesError, PropertiesIter};
 

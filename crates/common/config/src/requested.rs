@@ -1,4 +1,5 @@
-//! The files and token URLs that a request may make this node use (ADR 65).
+//! The files and token URLs that a request may make this node use
+//! (crates/gateway/admin/src/outbound.rs).
 //!
 //! A node can read its private keys and reach its internal network. An API caller must not gain
 //! that access by naming a file or URL in a config. Paths are compared as text, so a refusal does

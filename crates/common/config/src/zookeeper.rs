@@ -1,4 +1,5 @@
-//! Reads a ZooKeeper-mode configuration as that of a single node, or rejects it (ADR 57).
+//! Reads a ZooKeeper-mode configuration as that of a single node, or rejects it
+//! (crates/node/server/src/image.rs).
 //!
 //! Such a configuration does not list the other brokers. Its settings can suggest that there are
 //! other brokers, but cannot prove that there are none, so the server also asks ZooKeeper.

@@ -1,4 +1,5 @@
-//! The common header of every file that Ottla writes in a format of its own (ADR 35).
+//! The common header of every file that Ottla writes in a format of its own
+//! (docs/internals/metadata.md#feature-levels).
 //!
 //! ```text
 //! "OTLA", kind [u8; 4], level i16, CRC-32C of the body u32, CRC-32C of these 14 bytes u32, body

@@ -6,7 +6,8 @@
 //! contains the name of the selecting environment variable (`OTTLA_` followed by `MUTANT`), which
 //! tests and image builds check for.
 //!
-//! `just mutants` runs them all. `docs/internals/mutants.md` lists the check that detects each.
+//! `just mutants` runs them all. `tests/faults/mutants/README.md` lists the check that detects
+//! each.
 
 #[cfg(feature = "mutants")]
 mod planted;
@@ -16,7 +17,7 @@ use std::borrow::Cow;
 #[cfg(feature = "mutants")]
 pub use planted::{active, choose};
 
-/// An injected bug. Commands and `docs/internals/mutants.md` use the names of the variants.
+/// An injected bug. Commands and `tests/faults/mutants/README.md` use the names of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
     /// The leader acknowledges acks=all before followers have the record.

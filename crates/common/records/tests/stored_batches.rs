@@ -1,4 +1,5 @@
-//! Tests how a produced batch is normalized before it is stored (ADR 10).
+//! Tests how a produced batch is normalized before it is stored
+//! (crates/common/records/src/admit.rs).
 
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 

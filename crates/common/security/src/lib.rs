@@ -3,6 +3,11 @@
 //! [`ListenerSecurity`] is the server side of a listener and [`ClientSecurity`] the client side.
 //! SASL exchanges take and return bytes, so the Kafka protocol, gRPC and HTTP share them.
 //!
+//! This crate parses SASL messages itself, because Kafka's SCRAM deviates from the RFC that a
+//! general library implements: passwords are not normalized, and librdkafka before 2.6.1 repeats
+//! its nonce. The first SCRAM users come from the configuration, because nodes must log in to each
+//! other before there is any metadata.
+//!
 //! # Invariants
 //! * An invalid or unsupported setting is a [`SettingError`], never a weaker fallback (guarantee
 //!   `access-control`).

@@ -1,5 +1,5 @@
 //! A TCP connection with or without TLS. Its methods are inline, because they are the only part of
-//! this crate on the data path (ADR 38).
+//! this crate on the data path (docs/CONTRIBUTING.md#build-profiles).
 
 use std::{
     io::{self, IoSlice},

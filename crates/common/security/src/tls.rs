@@ -1,4 +1,8 @@
 //! TLS: key and trust stores, rustls configurations, reloading, and certificate principals.
+//!
+//! Stores are reloaded when the contents of their files change. Reloading only on a dynamic config
+//! change, as Kafka does, would put store passwords into the metadata log, and need an admin call
+//! after each renewal.
 
 use std::{io, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! The states, modes and actions that Ottla's own admin APIs carry as strings (ADR 37).
+//! The states, modes and actions that Ottla's own admin APIs carry as strings
+//! (crates/gateway/admin/src/service.rs).
 
 use serde::{Deserialize, Serialize};
 

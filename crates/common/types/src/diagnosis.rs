@@ -1,4 +1,5 @@
-//! The statuses and causes in the diagnosis of a group (ADR 83).
+//! The statuses and causes in the diagnosis of a group
+//! (docs/internals/coordinators.md#diagnosis-of-groups).
 
 use crate::name::names;
 
@@ -25,8 +26,8 @@ names!(GroupStatus {
     Stuck = "stuck",
 });
 
-/// Why a group has the status `warning` or `stuck`. `docs/guide/stuck-consumers.md` gives the
-/// evidence for each cause.
+/// Why a group has the status `warning` or `stuck`. `docs/guide/groups.md#why-is-my-consumer-stuck`
+/// gives the evidence for each cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// A consumer lacks an ACL.

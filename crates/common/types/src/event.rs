@@ -1,4 +1,4 @@
-//! The kinds and severities of the events in a broker's history (ADR 40).
+//! The kinds and severities of the events in a broker's history (crates/broker/events/src/lib.rs).
 
 use serde::{Deserialize, Serialize};
 

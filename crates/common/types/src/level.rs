@@ -1,4 +1,5 @@
-//! The feature level `ottla.version`, which decides the formats that a cluster may write (ADR 35).
+//! The feature level `ottla.version`, which decides the formats that a cluster may write
+//! (docs/internals/metadata.md#feature-levels).
 //!
 //! A binary reads every level that it supports, and writes only what the finalized level allows.
 
@@ -84,7 +85,7 @@ impl fmt::Display for Levels {
 #[serde(deny_unknown_fields)]
 #[error(
     "ottla.version {level} is finalized, but this node supports {supported}: {} (\"Upgrading\" in \
-     docs/operations/procedures.md)",
+     docs/operations/maintenance.md)",
     self.advice()
 )]
 pub struct UnsupportedLevel {

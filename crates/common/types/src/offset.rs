@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// The position of a record in a partition's log; never negative.
 ///
-/// It is signed, as on the wire and on disk, to avoid casts (ADR 1).
+/// It is signed, as on the wire and on disk, to avoid casts.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,4 +1,5 @@
-//! Ottla's protocol extension that lets a node say on whose behalf it uses a connection (ADR 30).
+//! Ottla's protocol extension that lets a node say on whose behalf it uses a connection
+//! (crates/gateway/gateway/src/forwarding.rs).
 //!
 //! The identity is sent as JSON in a tagged field (KIP-482) of ApiVersions. A broker that accepts
 //! the identity echoes the field in its response. A broker without the extension silently ignores

@@ -3,7 +3,7 @@
 //! The build script generates the [`messages`] from Kafka's definitions. The Produce
 //! request and the Fetch response also have hand-written codecs that avoid copying records. [`Api`]
 //! covers all of Kafka's client APIs, so serving or sending another needs no change in this crate.
-//! `admin.in` adds Ottla's own APIs in the same notation (ADR 37).
+//! `admin.in` adds Ottla's own APIs in the same notation (crates/gateway/admin/src/service.rs).
 //!
 //! The `kafka-protocol` crate lags behind Kafka's releases, and its generic codecs are compiled
 //! again in each crate that uses them. To follow a new Kafka release, run `generate_schemas.py`,

@@ -5,7 +5,7 @@
 //! start a pre-vote after a short random delay instead, and do not wait for the lease of a leader
 //! whose process is dead (guarantee `fast-failover`). The timers grow while the round trip to a
 //! majority is slow. A voter with a penalty (a slow disk, bad links, a demotion or a recent
-//! resignation) becomes a candidate later (ADR 58).
+//! resignation) becomes a candidate later (docs/internals/replication.md#slow-nodes).
 
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 

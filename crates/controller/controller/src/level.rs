@@ -1,4 +1,5 @@
-//! This controller's range of `ottla.version`, and the level that it has applied (ADR 35).
+//! This controller's range of `ottla.version`, and the level that it has applied
+//! (docs/internals/metadata.md#feature-levels).
 
 use std::sync::atomic::{AtomicI16, Ordering};
 

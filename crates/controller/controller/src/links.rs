@@ -1,5 +1,5 @@
 //! What a controller knows about the network links between the voters: its own pings, and the pings
-//! that the other voters report in their responses (ADR 58).
+//! that the other voters report in their responses (docs/internals/replication.md#slow-nodes).
 //!
 //! # Invariants
 //! * A voter's report is used only while that voter responds.

@@ -1,5 +1,5 @@
 //! `ottla quorum recover`: makes a stopped controller the only voter after the majority was lost. The
-//! first controller of a clone is made in the same way (ADR 80).
+//! first controller of a clone is made in the same way (docs/internals/metadata.md#clones).
 //!
 //! # Invariants (guarantee `safe-quorum-recovery`)
 //! * [`Survivor::inspect`] writes nothing, here or on another controller.

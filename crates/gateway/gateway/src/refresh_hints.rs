@@ -1,4 +1,5 @@
-//! Tracks whether a connection is due a metadata refresh hint (ADR 41).
+//! Tracks whether a connection is due a metadata refresh hint
+//! (docs/internals/replication.md#refresh-hints).
 //!
 //! A hint is due after each fencing of a *silent leader*: a partition leader that stopped
 //! responding without closing its connections. `silent_leaders.rs` adds the hint to a response.

@@ -1,5 +1,6 @@
-//! Makes clients switch away from a *silent leader* before their request timeout (ADR 41). A silent
-//! leader is frozen or unreachable, but has not closed its connections.
+//! Makes clients switch away from a *silent leader* before their request timeout
+//! (docs/internals/replication.md#refresh-hints). A silent leader is frozen or unreachable, but has
+//! not closed its connections.
 //!
 //! After the controller has fenced such a leader, each connection that was already open gets one
 //! metadata refresh hint in its next Produce or Fetch response. A producer gets the hint only if it
@@ -32,7 +33,7 @@ use crate::{
 const FETCH_VERSION_MIN: i16 = 13;
 /// The client libraries (KIP-511 names) whose consumers get a refresh hint. librdkafka is excluded:
 /// it would keep consuming while it cannot commit to a frozen coordinator, and later consume those
-/// records again (ADR 54).
+/// records again (docs/internals/replication.md#no-worse-than-kafka).
 const CONSUMERS_THAT_FOLLOW_HINTS: [&str; 2] =
     ["apache-kafka-java", ottla_wire::CLIENT_SOFTWARE_NAME];
 /// The first Produce version with leader hints (KIP-951).

@@ -1,4 +1,5 @@
-//! `ottla clone`: makes copies of a node's directories part of a new cluster (ADR 80).
+//! `ottla clone`: makes copies of a node's directories part of a new cluster
+//! (docs/internals/metadata.md#clones).
 //!
 //! # Invariants (guarantee `unique-node-identity`)
 //! * The command contacts no node, and changes nothing unless all checks pass.

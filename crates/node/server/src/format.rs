@@ -108,7 +108,8 @@ fn holds_segments(dir: &Path) -> bool {
     files.any(|file| is_segment(&file.file_name().to_string_lossy()))
 }
 
-/// Returns whether the node has to record that it is the only voter (ADR 12).
+/// Returns whether the node has to record that it is the only voter
+/// (docs/internals/metadata.md#kafka-configurations).
 fn is_sole_voter(config: &ServerConfig, standalone: bool) -> Result<bool, ExitReason> {
     let refuse = |reason: &str| Err(ExitReason::Config(reason.to_owned()));
     match &config.quorum {

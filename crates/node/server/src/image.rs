@@ -1,5 +1,8 @@
 //! What a node does only in the container image, to be a drop-in replacement for Kafka's images
-//! (ADR 57).
+//!.
+//!
+//! People try a broker by changing only the image in a compose file or in Testcontainers. Those
+//! set-ups rely on the paths, scripts and log lines of Kafka's images.
 
 mod mounts;
 mod volumes;

@@ -1,4 +1,5 @@
-//! Determines a controller's voters when `controller.quorum.voters` is not set (ADR 12).
+//! Determines a controller's voters when `controller.quorum.voters` is not set
+//! (docs/internals/metadata.md#kafka-configurations).
 //!
 //! # Invariants
 //! * A node that lists a single bootstrap server forms a quorum only if it is node 1 or was

@@ -1,7 +1,10 @@
-//! Makes sure that a node with a configuration for ZooKeeper mode is the only broker (ADR 57).
+//! Makes sure that a node with a configuration for ZooKeeper mode is the only broker.
 //!
 //! The node holds an ephemeral znode in that ZooKeeper as a lock for as long as it runs, and
 //! watches for Kafka brokers there. Ottla stores nothing else in ZooKeeper.
+//!
+//! Letting only broker 1 start would refuse the many single brokers with id 0 or no id. A quorum
+//! cannot be formed through ZooKeeper, which does not know how many voters to wait for.
 //!
 //! # Invariants
 //! * A node starts only with the lock, or as broker 1 while ZooKeeper does not respond. Ids are

@@ -1,4 +1,5 @@
-//! Injects faults into a cluster, and checks what its clients lose (`ottla chaos`, ADR 39).
+//! Injects faults into a cluster, and checks what its clients lose (`ottla chaos`,
+//! docs/internals/testing.md#how-ottla-chaos-works).
 //!
 //! ```text
 //! application or built-in workload ──► proxy ──► node ◄── relay ──► node
@@ -10,7 +11,7 @@
 //! * No fault exceeds what the cluster promises to survive, unless the plan allows it.
 //! * Every fault is undone, however the run ends.
 //!
-//! The crate has three parts, which share only their results (ADR 82):
+//! The crate has three parts, which share only their results (docs/internals/testing.md#the-judge):
 //! * `run` injects the faults, and writes all that it observes into a [`Recording`].
 //! * `judge` decides the verdict from the recording alone. [`Claim`] defines what it checks.
 //! * `explanation` tells from the recording what led to each finding, and changes no verdict.

@@ -1,4 +1,5 @@
-//! Everything that was observed in one run. The run writes it, and the judge reads it (ADR 82).
+//! Everything that was observed in one run. The run writes it, and the judge reads it
+//! (docs/internals/testing.md#the-judge).
 //!
 //! # Invariant
 //! A recording holds observations and the user's options, and no judgement of them. Where the run

@@ -1,4 +1,4 @@
-//! Decides whether a healthy cluster promises to survive a round (docs/reference/reliability.md).
+//! Decides whether a healthy cluster promises to survive a round (docs/reference/guarantees.md).
 //!
 //! The rules assume the worst target, because a role is resolved only when its fault starts.
 

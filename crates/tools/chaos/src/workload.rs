@@ -1,6 +1,6 @@
 //! The built-in workload: an idempotent producer, a consumer group, an exactly-once copy job and a
 //! compacted topic. It records every operation, and the verifier checks that history
-//! (docs/internals/verifier.md).
+//! (crates/tools/verifier/README.md).
 //!
 //! # Invariants
 //! * An operation is recorded before it is passed to the client, and its outcome right after it

@@ -1,4 +1,5 @@
-//! `ottla mirror`: copies another cluster, and promotes the copy (ADR 50).
+//! `ottla mirror`: copies another cluster, and promotes the copy
+//! (docs/internals/copies.md#mirrors).
 
 mod check;
 mod promote;

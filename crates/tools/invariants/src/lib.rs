@@ -1,6 +1,6 @@
 //! Cluster invariants as functions over plain snapshots.
 //!
-//! The invariants are the guarantees listed in `docs/reference/reliability.md`, and each
+//! The invariants are the guarantees listed in `docs/reference/guarantees.md`, and each
 //! [`Violation`] names the guarantee that it breaks. The simulator checks them after every event,
 //! and `ottla cluster debug-check` checks them on a live cluster.
 //!
@@ -35,7 +35,7 @@ pub use watch::Watch;
 /// An observed state that breaks an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The name of the broken guarantee in `docs/reference/reliability.md`, such as `log-matching`.
+    /// The name of the broken guarantee in `docs/reference/guarantees.md`, such as `log-matching`.
     pub id: &'static str,
     /// A description of the violation, with the values involved.
     pub what: String,

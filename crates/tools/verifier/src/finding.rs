@@ -9,7 +9,7 @@ const KEPT: usize = 4;
 
 macro_rules! rules {
     ($($id:ident = $name:literal;)+) => {
-        /// A rule of `docs/internals/verifier.md`.
+        /// A rule of `crates/tools/verifier/README.md`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum RuleId { $($id,)+ }
 

@@ -2,7 +2,7 @@
 //!
 //! The verifier does not depend on the server. A history is a JSON Lines file that any client can
 //! write ([`mod@format`]). [`read_history`] parses it, and [`verify`] applies the rules in
-//! `docs/internals/verifier.md` and checks that the run had enough coverage.
+//! `crates/tools/verifier/README.md` and checks that the run had enough coverage.
 //!
 //! # Invariants
 //! * An unknown outcome alone never triggers a rule.

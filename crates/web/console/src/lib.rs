@@ -4,7 +4,7 @@
 //!
 //! # Invariants
 //! * Records are read and changes are made through a Kafka client that acts as the user, so the
-//!   brokers apply their ACLs, quotas and audit log (ADR 30).
+//!   brokers apply their ACLs, quotas and audit log (crates/gateway/gateway/src/forwarding.rs).
 //! * Only POST requests change anything, and only from the console's own origin.
 //! * All links are relative, and no page has inline scripts or styles.
 

@@ -4,7 +4,7 @@
 //! (`store/reader.rs`). A request handler (`api/routes.rs`) is a function from a [`Snapshot`] to a
 //! response and records. The records are appended only if the topic has not grown since the
 //! snapshot (`store.rs`). So there is no registry leader, and nothing runs while the registry is
-//! idle (ADR 28).
+//! idle (docs/internals/coordinators.md#schema-registry).
 //!
 //! # Invariants
 //! * Within a context, an id never stands for two schemas.

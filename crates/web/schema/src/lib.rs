@@ -1,8 +1,16 @@
 //! Avro, Protobuf and JSON Schema: parsing, compatibility and payloads.
 //!
 //! Start at [`Schema`]. [`Frame`] splits a record's key or value into a schema id and a payload.
-//! The design is in ADR 27, the rules are in `docs/guide/schema-formats.md`, and the limits are in
+//! The rules are in `docs/guide/schemas.md`, and the limits are in
 //! `docs/reference/limits.md`.
+//!
+//! A stack overflow or a panic on a client's schema would end the node, so libraries run behind
+//! `guard` modules. Review those when upgrading jsonschema or prost-reflect.
+//!
+//! We parse `.proto` files ourselves, because protox and prost-reflect reject files that protoc
+//! accepts, and protoc's own failed checks abort the process. We parse Avro ourselves, because
+//! apache-avro drops the properties of primitive types, in which Kafka Connect stores its types,
+//! and rejects the invalid defaults that older registries have stored.
 //!
 //! # Invariants
 //! * No I/O: imports and `$ref`s resolve to the given [`Reference`]s or to built-in files.

@@ -1,4 +1,5 @@
-//! Golden files for everything that outlives a process or crosses between nodes (ADR 35).
+//! Golden files for everything that outlives a process or crosses between nodes
+//! (docs/internals/metadata.md#feature-levels).
 //!
 //! `level-N/` holds what level N of `ottla.version` added. Tests named `golden_*` compare with it,
 //! and write it when `OTTLA_WRITE_GOLDEN=1` is set.

@@ -11,7 +11,7 @@
 //! and input. States are compared exactly, not by hash.
 //!
 //! Start at [`search`]. Transitions are in `world/successors.rs` and invariants in `checks.rs`. See
-//! `docs/internals/model.md` for what is covered.
+//! `docs/internals/testing.md#the-model-checker` for what is covered.
 
 mod checks;
 mod cluster;

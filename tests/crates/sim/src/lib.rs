@@ -17,7 +17,7 @@
 //! Above them, `recovery` runs several such clusters, with mirrors and restores between them.
 //!
 //! Start at [`Scenario`] for a scripted test, and at [`run`] for a random one. See
-//! `docs/internals/simulation.md` for usage.
+//! `docs/internals/testing.md#the-simulator` for usage.
 
 mod admins;
 mod broker_log;

@@ -170,7 +170,8 @@ impl Mix {
             || self.faults().count() > 1
             || self.faults().any(|kind| !FaultKind::LONE.contains(&kind));
         let has_groups = self.has(Feature::Groups);
-        // Without fsync, a failed write can lose acknowledged records (ADR 79).
+        // Without fsync, a failed write can lose acknowledged records
+        // (docs/internals/replication.md#unknown-logs).
         let fails_unflushed_writes = self.has(Feature::PageMode) && self.has(FaultKind::ThinVolume);
         let needs_replica_checks = self.0.iter().any(|factor| factor.needs_replica_checks());
         let needs_three_replicas = damages_disk

@@ -321,7 +321,7 @@ impl Node {
 
     /// Returns whether a replica counts as corrupt in a compacted segment whose index still has an entry
     /// that a fault has changed. Next to a gap, the broker cannot tell which of the two files is wrong
-    /// (ADR 73).
+    /// (docs/internals/storage.md#second-sources).
     pub(crate) fn is_misled_by_index(&self, topic: &str, replica: &ReplicaSnapshot) -> bool {
         replica.reader.as_ref().is_some_and(|reader| {
             reader.damage().is_some_and(|damage| {

@@ -1,4 +1,4 @@
-"""Only a node can make a connection act as another user (ADR 30)."""
+"""Only a node can make a connection act as another user (crates/gateway/gateway/src/forwarding.rs)."""
 
 import json
 import re

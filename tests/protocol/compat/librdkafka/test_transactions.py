@@ -79,7 +79,7 @@ def test_a_producer_continues_after_a_rejected_record(world: World, topic: str) 
     producer = transactional_producer(world, unique("txn"))
     begin(producer, topic, b"aborted")
     producer.abort_transaction(30)
-    # The second error makes the client bump its epoch (findings/librdkafka-abort-leaves-sequence-gap.sh).
+    # The second error makes the client bump its epoch (tests/findings/librdkafka-abort-leaves-sequence-gap.sh).
     for value, error in ((b"x" * 2000, "MSG_SIZE_TOO_LARGE"), (b"valid", "OUT_OF_ORDER_SEQUENCE_NUMBER")):
         begin(producer, topic, value)
         assert failure(lambda: producer.commit_transaction(30)) == error

@@ -1,5 +1,5 @@
-//! What the broker needs to serve the records below a local log's start (ADR 48). `ottla-remote`
-//! implements it with the bucket.
+//! What the broker needs to serve the records below a local log's start
+//! (docs/internals/copies.md#remote-logs). `ottla-remote` implements it with the bucket.
 
 use std::{fmt::Debug, ops::Range, sync::Arc};
 

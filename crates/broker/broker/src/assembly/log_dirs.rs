@@ -1,5 +1,5 @@
 //! Opens the log directories, and decides which log to use if several directories have one for the
-//! same partition (ADR 47).
+//! same partition (docs/internals/storage.md#several-disks).
 //!
 //! # Invariants
 //! * A log in a directory that the metadata rules out is never preferred to a log in a directory

@@ -2,7 +2,8 @@
 //!
 //! Logs that are corrupt or cannot be opened are reported to the controller, so that those replicas
 //! are not elected (guarantee `leader-completeness`). Only the corrupt ones count as having lost
-//! records (ADR 79). Transient errors such as a full disk are retried while the broker stays fenced.
+//! records (docs/internals/replication.md#unknown-logs). Transient errors such as a full disk are
+//! retried while the broker stays fenced.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

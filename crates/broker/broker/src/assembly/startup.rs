@@ -236,7 +236,7 @@ impl Parts {
     }
 
     /// Reports the logs that could not be opened, as unknown if a later attempt can show whether they
-    /// are whole, and otherwise as damaged (ADR 79).
+    /// are whole, and otherwise as damaged (docs/internals/replication.md#unknown-logs).
     fn report_unopened_logs(&self, image: &Image, recovered: &mut Recovered) {
         for (id, _) in image.partitions_of(self.shared.config.broker_id) {
             let topic = image.topic_name(id.topic_id).unwrap_or_default();

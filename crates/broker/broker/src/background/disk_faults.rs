@@ -1,5 +1,6 @@
-//! Tells the controller which replicas a failed, absent, full or stalled disk affects (ADR 47), and
-//! which offline replicas have an open log again (ADR 79).
+//! Tells the controller which replicas a failed, absent, full or stalled disk affects
+//! (docs/internals/storage.md#several-disks), and which offline replicas have an open log again
+//! (docs/internals/replication.md#unknown-logs).
 //!
 //! Each report is the difference between the local state and the metadata image, so a lost or
 //! outdated report is simply sent again. A condition that affects all disks is reported in the

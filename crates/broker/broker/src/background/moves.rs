@@ -1,4 +1,5 @@
-//! Moves replicas between the broker's disks, on request and to balance them (ADR 47).
+//! Moves replicas between the broker's disks, on request and to balance them
+//! (docs/internals/storage.md#several-disks).
 //!
 //! The log is copied on the target disk's flush threads while the replica serves as usual. The
 //! replica's shard then copies the last records and switches to the copy in one step, so the

@@ -1,6 +1,6 @@
 //! Probes the latency of this broker's disks, shards and network links. Heartbeats carry the
 //! results to the controller, which compares them with those of the other brokers (guarantee
-//! `slow-nodes-demoted`, ADR 58).
+//! `slow-nodes-demoted`, docs/internals/replication.md#slow-nodes).
 
 mod disks;
 mod links;

@@ -1,4 +1,5 @@
-//! Chooses the disk for each new replica, and stores the requested moves between disks (ADR 47).
+//! Chooses the disk for each new replica, and stores the requested moves between disks
+//! (docs/internals/storage.md#several-disks).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,5 +1,5 @@
-//! Saves high watermarks in the background, soon after they move (ADR 63). No request waits for
-//! that.
+//! Saves high watermarks in the background, soon after they move
+//! (docs/internals/replication.md#crash-or-loss). No request waits for that.
 
 use std::{
     sync::{Arc, Weak, atomic::Ordering::SeqCst},

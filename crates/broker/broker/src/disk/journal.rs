@@ -1,5 +1,5 @@
 //! The one writer of a disk's journal, which is the write-ahead log through which small appends
-//! share one fsync (ADR 72).
+//! share one fsync (docs/internals/storage.md#the-journal).
 //!
 //! Shards hand over their entries and go on. The writer alone decides when a sync begins and how many
 //! overlap, so the number of syncs depends on the disk and not on the number of shards.

@@ -1,4 +1,5 @@
-//! Decides when a journal sync may begin while earlier syncs are in flight (ADR 61).
+//! Decides when a journal sync may begin while earlier syncs are in flight
+//! (docs/internals/storage.md#overlapping-syncs).
 //!
 //! A network volume completes several concurrent syncs as fast as one, so an append that has just
 //! missed a sync need not wait for it to end. A device that runs syncs one after another only gets

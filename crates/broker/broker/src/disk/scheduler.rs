@@ -1,4 +1,5 @@
-//! Decides when each blocking job of one disk begins, and on which threads (ADR 74).
+//! Decides when each blocking job of one disk begins, and on which threads
+//! (docs/internals/storage.md#disk-scheduler).
 //!
 //! A job names its [`Class`], and the table in `classes.rs` gives the rest. It first waits for its
 //! class's limit (`admission.rs`), and then for a thread, which tenants share equally (guarantee

@@ -1,4 +1,4 @@
-//! Chooses the threads that read for a fetch (ADR 66).
+//! Chooses the threads that read for a fetch (docs/internals/storage.md#slow-work).
 //!
 //! # Invariants
 //! * A fetch whose records are all cached never enters the queue of a disk.

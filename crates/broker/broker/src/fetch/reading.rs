@@ -260,8 +260,9 @@ impl Reading<'_> {
     }
 
     /// Like [`Reading::read_records`], but goes on into the next segment if it has found only batches
-    /// without records. Compaction leaves one at the end of a segment (ADR 13), and a client that
-    /// advances only by records, as kafkajs does, would fetch it for ever.
+    /// without records. Compaction leaves one at the end of a segment
+    /// (docs/internals/storage.md#compaction-marks), and a client that advances only by records, as
+    /// kafkajs does, would fetch it for ever.
     fn read_past_empty_batches(
         &mut self,
         reader: &LogReader,

@@ -1,4 +1,5 @@
-//! Moves consumers between a leader and its followers (KIP-392, ADR 46).
+//! Moves consumers between a leader and its followers (KIP-392,
+//! docs/internals/replication.md#fetching-from-followers).
 //!
 //! The leader redirects a consumer to a follower in the consumer's rack. The follower sends it back
 //! with NOT_LEADER_OR_FOLLOWER. The gateway may add the leader to that response.
@@ -31,7 +32,8 @@ const STALE_MAX: Duration = Duration::from_secs(5);
 /// before it sends idle consumers away.
 const CONFIRMATION_LIMIT: Duration = Duration::from_secs(1);
 
-/// How long a follower keeps its page cache after a consumer's fetch (ADR 42).
+/// How long a follower keeps its page cache after a consumer's fetch
+/// (docs/internals/storage.md#page-cache).
 const KEEP_CACHE_MS: u64 = 300_000;
 
 impl BrokerHandle {

@@ -1,5 +1,5 @@
-//! The latency gauges of a broker's shards and network links, which the probe tasks update (ADR
-//! 58).
+//! The latency gauges of a broker's shards and network links, which the probe tasks update
+//! (docs/internals/replication.md#slow-nodes).
 //!
 //! # Invariant
 //! Reading the gauges waits for no disk, shard or runtime, so a heartbeat can still report that one

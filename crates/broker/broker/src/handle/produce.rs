@@ -2,7 +2,8 @@
 //!
 //! A leader that has been replaced without knowing it sees false sequence gaps, and accepts batches
 //! that its successor lacks. So it confirms its leadership before it reports a gap, and before it
-//! reports an unreplicated acks=1 success while its metadata is stale (ADR 54).
+//! reports an unreplicated acks=1 success while its metadata is stale
+//! (docs/internals/replication.md#no-worse-than-kafka).
 
 use std::{sync::Arc, time::Duration};
 

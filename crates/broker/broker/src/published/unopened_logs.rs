@@ -1,5 +1,5 @@
 //! The logs that this process cannot use, although nothing shows that they are damaged. Their replicas are
-//! offline, and not reported as lost (ADR 79).
+//! offline, and not reported as lost (docs/internals/replication.md#unknown-logs).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Collects what a shard's partitions send in one round, so that each peer gets one message (ADR
-//! 67).
+//! Collects what a shard's partitions send in one round, so that each peer gets one message
+//! (docs/internals/replication.md#blocks).
 
 use std::{cell::RefCell, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! A shard's part in running on several disks: failures and moves (ADR 47).
+//! A shard's part in running on several disks: failures and moves
+//! (docs/internals/storage.md#several-disks).
 //!
 //! # Invariant
 //! A replica on a failed disk stays hosted until the metadata marks it as offline, and no log is

@@ -1,4 +1,5 @@
-//! Tests of reads and writes that ask more of the disk than it can do at once (ADR 66).
+//! Tests of reads and writes that ask more of the disk than it can do at once
+//! (docs/internals/storage.md#slow-work).
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! Runs a shard on its thread. If only follower acknowledgements are queued, a network thread runs
-//! the round instead (ADR 69).
+//! the round instead (docs/internals/replication.md#acknowledgements).
 
 use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Timer ticks, which visit only the partitions that may have time-based work (ADR 43).
+//! Timer ticks, which visit only the partitions that may have time-based work
+//! (docs/internals/storage.md#idle-partitions).
 //!
 //! # Invariants
 //! * Any input wakes a partition, and it gets a full tick before it sleeps again.

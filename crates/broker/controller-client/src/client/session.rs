@@ -1,8 +1,8 @@
 //! Registers the broker and keeps its heartbeat stream to the active controller open.
 //!
 //! A broken stream is reopened quickly, because the controller fences the broker after a short
-//! grace period (ADR 4). A stale registration is replaced under a new incarnation id, unless
-//! another running process has taken it over.
+//! grace period (docs/internals/replication.md#fast-failover). A stale registration is replaced
+//! under a new incarnation id, unless another running process has taken it over.
 //!
 //! While replies are overdue the broker looks for a newer active controller, which would otherwise
 //! fence it. It keeps the stream meanwhile, because its controller may only be slow.

@@ -5,7 +5,7 @@
 //! request arrived (guarantees `epoch-fencing`, `committed-offsets-survive`, `durable-metadata`).
 //! One confirmation is in flight at a time, and the requests that arrive meanwhile share the next
 //! one. A response that grants nothing new may also rely on a confirmation that started shortly
-//! before (ADR 5).
+//! before (docs/internals/coordinators.md#confirmed-leadership).
 
 use std::collections::BTreeMap;
 

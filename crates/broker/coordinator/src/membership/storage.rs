@@ -1,4 +1,5 @@
-//! The values of a group's records, as MessagePack with field names (ADR 25).
+//! The values of a group's records, as MessagePack with field names
+//! (docs/internals/coordinators.md#group-membership).
 //!
 //! Loading accepts any mix of older and newer records, because a write may be partly committed.
 

@@ -220,7 +220,8 @@ impl Live {
     /// `transactions-time-out`).
     ///
     /// As in Kafka, the abort is delayed until the next periodic check. Clients rely on that delay,
-    /// because with their defaults two request timeouts add up to the transaction timeout (ADR 54).
+    /// because with their defaults two request timeouts add up to the transaction timeout
+    /// (docs/internals/replication.md#no-worse-than-kafka).
     fn update_timeout(&mut self, now: Now, rules: TxnRules) {
         let ongoing = self
             .current

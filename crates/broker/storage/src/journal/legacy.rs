@@ -1,5 +1,5 @@
-//! Reads the journal that Ottla 0.3.0 or 0.4.0 has left after a crash (ADR 23). Nothing writes
-//! this format any more.
+//! Reads the journal that Ottla 0.3.0 or 0.4.0 has left after a crash
+//! (docs/internals/storage.md#the-journal). Nothing writes this format any more.
 //!
 //! ```text
 //! ottla-journal.<id>.<number>                a file with blocks

@@ -1,5 +1,5 @@
 //! A journal volume: a directory on another device for the journal files of a node's log directories
-//! (ADR 75).
+//! (docs/internals/storage.md#journal-volume).
 //!
 //! Each log directory has a subdirectory that is named after its `directory.id`, and shares no file
 //! or lock with the others. Its control file stays with its logs, so a start knows whether it needs

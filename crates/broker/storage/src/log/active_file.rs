@@ -1,4 +1,5 @@
-//! Records the partition index and the active segment in the name of an empty file (ADR 31).
+//! Records the partition index and the active segment in the name of an empty file
+//! (docs/internals/storage.md#log-start-offset).
 //!
 //! After a crash, only this file shows that the last segment is missing. It is also the only
 //! content of a partition directory that shows which partition the directory holds.

@@ -1,5 +1,5 @@
 //! Applies a log's cleanup policy: advances the log start offset and deletes the segments below it,
-//! or replaces segments with their compacted form (ADR 13).
+//! or replaces segments with their compacted form (docs/internals/storage.md#compaction-marks).
 //!
 //! # Invariants
 //! * The log start offset never decreases and never exceeds the log end offset (guarantee

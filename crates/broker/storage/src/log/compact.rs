@@ -1,4 +1,5 @@
-//! Plans the compaction of a log: which offsets the next pass cleans, and when it is due (ADR 13).
+//! Plans the compaction of a log: which offsets the next pass cleans, and when it is due
+//! (docs/internals/storage.md#compaction-marks).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

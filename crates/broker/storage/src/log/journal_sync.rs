@@ -1,5 +1,5 @@
 //! Journal syncs: make small appends durable through the journal, without waiting for the log's
-//! other fsyncs (ADR 61).
+//! other fsyncs (docs/internals/storage.md#overlapping-syncs).
 //!
 //! Several journal syncs of a log can be in flight at once, also during a flush, and they can
 //! complete in any order.

@@ -1,5 +1,6 @@
 //! The writer's changes to a log's compaction marks: after a truncation, when it replicates from a
-//! compacted leader, and when its own batches contradict them (ADR 13).
+//! compacted leader, and when its own batches contradict them
+//! (docs/internals/storage.md#compaction-marks).
 
 use ottla_records::batches;
 use ottla_types::{Offset, WallClockMs};

@@ -389,7 +389,8 @@ impl OpenLog {
         let had_later_snapshots = log.rebuild().remove_later_snapshots()?;
         log.start.record(&log.dir, log_start_offset)?;
         report_damage(&log.shared, log_start_offset, recovered.bad_header);
-        // Without both files, only the batches show whether the log was compacted (ADR 13).
+        // Without both files, only the batches show whether the log was compacted
+        // (docs/internals/storage.md#compaction-marks).
         if log.derived.lacks_segment_list()
             && !listing.has_cleaner_marks
             && log.view().shows_compaction()?

@@ -1,5 +1,5 @@
-//! Drops the older pages of a log that nobody reads, such as a follower's, from the page cache (ADR
-//! 42).
+//! Drops the older pages of a log that nobody reads, such as a follower's, from the page cache
+//! (docs/internals/storage.md#page-cache).
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The log start offset, recorded in the name of an empty file in the partition directory (ADR 31).
+//! The log start offset, recorded in the name of an empty file in the partition directory
+//! (docs/internals/storage.md#log-start-offset).
 //!
 //! # Invariants
 //! * The file's new name is durable before any segment is removed, so a first segment that begins

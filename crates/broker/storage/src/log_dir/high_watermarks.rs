@@ -1,6 +1,6 @@
 //! Saves the high watermarks that have moved since the last checkpoint, with one write and one
 //! sync. After a crash they show whether the records that a log or its leader lacks were committed
-//! (ADR 63, ADR 72).
+//! (docs/internals/replication.md#crash-or-loss, docs/internals/storage.md#the-journal).
 //!
 //! Two files are overwritten alternately, so that a torn write leaves the other file intact. Each
 //! file holds a list of entries, padded with zeros to a whole page. An entry is a topic id (16

@@ -1,4 +1,4 @@
-//! Keeps a binary away from files that it cannot read (ADR 35).
+//! Keeps a binary away from files that it cannot read (docs/internals/metadata.md#feature-levels).
 //!
 //! # Invariants
 //! * [`check_formats`] runs before anything is written. It refuses a directory with a file of a

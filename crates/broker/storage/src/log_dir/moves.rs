@@ -1,4 +1,4 @@
-//! Moves a log between two log directories of one broker (ADR 47).
+//! Moves a log between two log directories of one broker (docs/internals/storage.md#several-disks).
 //!
 //! The final switch syncs and marks the source, completes the copy, gives the copy the partition's
 //! directory name, and renames the source for deletion. Each step is durable before the next.

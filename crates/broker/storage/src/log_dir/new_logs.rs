@@ -1,6 +1,6 @@
 //! Marks the logs that may have records which no checkpoint shows yet, with empty files in the log
 //! directory. At startup, a marker distinguishes a partition directory that was lost from a
-//! directory that a crash kept from being created (ADR 63).
+//! directory that a crash kept from being created (docs/internals/replication.md#crash-or-loss).
 //!
 //! # Invariant
 //! From before its first append until its deletion, a log has a marker or is in

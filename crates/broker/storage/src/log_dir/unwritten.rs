@@ -1,5 +1,6 @@
 //! Unwritten logs: logs that have never had a record. Their directory holds only
-//! `partition.metadata`, and they are opened at their first append (ADR 43).
+//! `partition.metadata`, and they are opened at their first append
+//! (docs/internals/storage.md#idle-partitions).
 //!
 //! # Invariants
 //! * A log counts as unwritten only if opening it would yield an empty, undamaged log at offset 0.

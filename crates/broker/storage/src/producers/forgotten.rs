@@ -1,5 +1,5 @@
 //! The ids of producers whose state a log has dropped before they expired (guarantee
-//! `idempotent-writes`, ADR 53).
+//! `idempotent-writes`, docs/internals/storage.md#forgotten-producers).
 //!
 //! # Invariant
 //! Until its ranges expire, the set only grows: merging ranges adds ids and never removes any. An

@@ -1,4 +1,4 @@
-//! Reads of records that are not in the page cache (ADR 66).
+//! Reads of records that are not in the page cache (docs/internals/storage.md#slow-work).
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -61,7 +61,8 @@ impl Shared {
     }
 
     /// Notes in the segment list that the log has compaction marks, so that a start notices if their
-    /// file is gone (ADR 73). Returns whether the list now says so. The caller syncs the directory.
+    /// file is gone (docs/internals/storage.md#second-sources). Returns whether the list now says
+    /// so. The caller syncs the directory.
     pub(crate) fn list_cleaner_marks(&self) -> Result<bool, DiskError> {
         if !self.must_list_cleaner_marks() {
             return Ok(false);

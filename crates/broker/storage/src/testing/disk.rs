@@ -251,7 +251,8 @@ impl Inner {
     }
 }
 
-/// Fails the test if a call that can block is made on a network thread (ADR 69).
+/// Fails the test if a call that can block is made on a network thread
+/// (docs/internals/replication.md#acknowledgements).
 pub(super) fn assert_may_wait() {
     assert!(
         crate::nonblocking::may_wait(),

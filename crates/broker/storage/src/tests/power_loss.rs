@@ -1,5 +1,6 @@
 //! Simulates a power loss at every call of the operations that change several names in a directory,
-//! on a disk that keeps any subset of the unsynced changes (ADR 62).
+//! on a disk that keeps any subset of the unsynced changes
+//! (docs/internals/storage.md#directory-changes).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Asks why groups do or do not consume (ADR 83).
+//! Asks why groups do or do not consume (docs/internals/coordinators.md#diagnosis-of-groups).
 
 use std::time::Duration;
 

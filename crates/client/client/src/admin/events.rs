@@ -1,4 +1,5 @@
-//! Fetches and merges the brokers' event histories, for `ottla cluster events` (ADR 40).
+//! Fetches and merges the brokers' event histories, for `ottla cluster events`
+//! (crates/broker/events/src/lib.rs).
 
 use std::{
     cmp::Reverse,

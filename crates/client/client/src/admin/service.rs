@@ -1,5 +1,5 @@
 //! Calls to Ottla's own admin APIs: stray partitions, deleted topics, restores, mirrors, scrubs and
-//! the balancer (ADR 37).
+//! the balancer (crates/gateway/admin/src/service.rs).
 //!
 //! With Apache Kafka, they fail with [`RequestError::NotOttla`](crate::RequestError::NotOttla).
 

@@ -1,5 +1,5 @@
 //! Applies the balancer's commands: stores what operators ask for (broker flags, replication
-//! factors), and starts the planned replica moves (ADR 45).
+//! factors), and starts the planned replica moves (docs/internals/metadata.md#the-balancer).
 //!
 //! # Invariants
 //! * A move applies only to the partition epoch for which it was planned.

@@ -45,7 +45,7 @@ impl MetadataDelta<'_> {
         }
         let broker_epoch = BrokerEpoch::saturating(i64::try_from(index).unwrap_or(i64::MAX));
         // If the broker has or had several log directories, data loss is decided per replica, by
-        // the directory that holds the replica (ADR 47).
+        // the directory that holds the replica (docs/internals/storage.md#several-disks).
         let change = former.as_ref().filter(|former| {
             let had_several =
                 former.known_directories().len() > 1 && self.image.level() >= Level::V2;

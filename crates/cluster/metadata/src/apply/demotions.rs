@@ -1,5 +1,5 @@
 //! Stores which brokers and disks the slow-node detector has demoted, and moves leaderships away
-//! from them (ADR 58).
+//! from them (docs/internals/replication.md#slow-nodes).
 //!
 //! # Invariant
 //! A demotion removes no replica from an ISR. The partition leaders do that, if enough ISR members

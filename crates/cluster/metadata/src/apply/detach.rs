@@ -1,4 +1,5 @@
-//! Cuts the ties of recovered metadata to other nodes. It may be a copy whose original still runs (ADR 80).
+//! Cuts the ties of recovered metadata to other nodes. It may be a copy whose original still runs
+//! (docs/internals/metadata.md#clones).
 
 use super::MetadataDelta;
 use crate::remote::BUCKET_OF_ORIGINAL;

@@ -1,4 +1,5 @@
-//! Applies the commands that create, update, promote and delete a mirror (ADR 50).
+//! Applies the commands that create, update, promote and delete a mirror
+//! (docs/internals/copies.md#mirrors).
 //!
 //! # Invariants
 //! * A mirrored partition's leader epoch is above that of every batch which it may copy.

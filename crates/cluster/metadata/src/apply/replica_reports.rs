@@ -1,4 +1,5 @@
-//! Handles reports about the replicas on one of a broker's several disks (ADR 47).
+//! Handles reports about the replicas on one of a broker's several disks
+//! (docs/internals/storage.md#several-disks).
 //!
 //! # Invariants
 //! * The command that takes a failed directory's replicas offline also removes the directory from

@@ -1,4 +1,5 @@
-//! Tracks the brokers that are demoted and the links that do not work (ADR 58).
+//! Tracks the brokers that are demoted and the links that do not work
+//! (docs/internals/replication.md#slow-nodes).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,6 +1,6 @@
 //! The form in which brokers get records and images: equal partition states appear once.
 //!
-//! A failover changes every partition of a broker, but leaves only a few distinct states (ADR 61).
+//! A failover changes every partition of a broker, but leaves only a few distinct states.
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! The work that a broker does, and whether that explains why it is slower than its peers (ADR 66).
+//! The work that a broker does, and whether that explains why it is slower than its peers
+//! (docs/internals/replication.md#slow-nodes).
 //!
 //! # Invariant
 //! Load explains a broker's slowness only if the broker does clearly more work than every other

@@ -1,5 +1,5 @@
-//! Compares logs after an outage, before any replica truncates (guarantee `safe-truncation`, ADR
-//! 52).
+//! Compares logs after an outage, before any replica truncates (guarantee `safe-truncation`,
+//! docs/internals/replication.md#comparing-logs).
 //!
 //! A leader that takes over within a live ISR has held its log all along. Any other new leader may
 //! have read its log from a disk that lost files or was restored, so a follower with more records

@@ -33,7 +33,7 @@ pub(crate) enum Event<'a> {
     QuorumRecovered(Level),
     /// The leader epoch jumps to this value, because lower epochs may already be in use, for
     /// example in a mirror's source or before a controller restore (guarantee `ids-never-reused`,
-    /// ADR 50).
+    /// docs/internals/copies.md#mirrors).
     LeaderEpochRaised(LeaderEpoch),
     /// The record is about to be committed. This last step notes which replicas have missed an
     /// outage (guarantee `safe-truncation`).
@@ -149,7 +149,7 @@ impl PartitionRecord {
             Event::Replica(_, ReplicaEvent::Damaged | ReplicaEvent::FoundLeaderStale, _)
             | Event::Inherit(InheritEvent::Undeleted(..)) => to(self.leader_epoch.next()),
             // Skip a leader epoch, which makes the leader reinitialize its state and drop its
-            // pending requests (ADR 50).
+            // pending requests (docs/internals/copies.md#mirrors).
             Event::Inherit(InheritEvent::Promoted(_)) => to(self.leader_epoch.next().next()),
             Event::LeaderEpochRaised(epoch) => to(*epoch),
             Event::QuorumRecovered(_) => {

@@ -21,7 +21,8 @@ pub(super) enum Departure {
     /// The replica has no log, perhaps because the log was never created (guarantee
     /// `acked-records-survive`).
     Missing { compares_logs: bool },
-    /// The replica has no log, and the broker's disks show that it never had a record (ADR 63).
+    /// The replica has no log, and the broker's disks show that it never had a record
+    /// (docs/internals/replication.md#crash-or-loss).
     Unwritten,
     /// The replica's disk was replaced by an empty disk or an older copy (guarantee
     /// `stale-disks-detected`).
@@ -30,7 +31,7 @@ pub(super) enum Departure {
 
 impl Departure {
     /// Returns the departure that applies at a feature level. From level 4 on, only evidence of a loss
-    /// costs a replica its eligibility (ADR 79).
+    /// costs a replica its eligibility (docs/internals/replication.md#unknown-logs).
     fn at(self, level: Level) -> Departure {
         match self {
             // With fsync, every acknowledged record was on the disk before it failed. The replica is
@@ -111,7 +112,8 @@ pub(super) fn leave(
             }
         }
         // Below feature level 4, an unwritten log needs a second witness: the first replica that reports
-        // one is treated as having lost data, and the second stays electable (ADR 63).
+        // one is treated as having lost data, and the second stays electable
+        // (docs/internals/replication.md#crash-or-loss).
         Departure::Unwritten if is_only_copy || record.was_found_unwritten() => {
             leave(record, broker_id, Departure::Stopped, cx);
         }

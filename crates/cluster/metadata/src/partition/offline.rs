@@ -1,5 +1,6 @@
-//! Marks replicas as offline when their broker's log directories fail or change (ADR 47), or their
-//! logs cannot be opened (ADR 79).
+//! Marks replicas as offline when their broker's log directories fail or change
+//! (docs/internals/storage.md#several-disks), or their logs cannot be opened
+//! (docs/internals/replication.md#unknown-logs).
 //!
 //! # Invariant (guarantee `leader-completeness`)
 //! The mark says that a replica's log is unknown, not that it is lost. The replica keeps its state,

@@ -25,7 +25,8 @@ pub(crate) enum ReplicaEvent<'a> {
     /// All log directories of the replica's broker have failed (guarantee
     /// `disk-failure-isolation`).
     StorageFailed(FlushMode),
-    /// The replica's broker has several disks, and reports on the disk of this replica (ADR 47).
+    /// The replica's broker has several disks, and reports on the disk of this replica
+    /// (docs/internals/storage.md#several-disks).
     DiskReported {
         broker: &'a BrokerRecord,
         condition: ReplicaCondition,

@@ -33,7 +33,7 @@ pub(crate) struct Restart<'a> {
     pub(crate) broker_epoch: BrokerEpoch,
     pub(crate) data: DataState,
     /// Set if the broker has or had several log directories, so that data loss is decided per
-    /// replica (ADR 47).
+    /// replica (docs/internals/storage.md#several-disks).
     pub(crate) change: Option<DirectoryChange>,
     pub(crate) level: Level,
 }

@@ -1,4 +1,5 @@
-//! Decides when the active controller hands its role to another voter (ADR 58).
+//! Decides when the active controller hands its role to another voter
+//! (docs/internals/replication.md#slow-nodes).
 //!
 //! # Invariant
 //! Brokers that are really down are eventually fenced: a controller that has just resigned, and is

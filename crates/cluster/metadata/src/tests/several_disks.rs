@@ -1,4 +1,4 @@
-//! Tests of a broker with several log directories (ADR 47).
+//! Tests of a broker with several log directories (docs/internals/storage.md#several-disks).
 
 use std::collections::BTreeMap;
 

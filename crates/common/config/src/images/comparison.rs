@@ -1,4 +1,8 @@
 //! Compares the security of two readings of one set-up.
+//!
+//! One reading is the chosen image's, and the other merges all images. Unless a difference is known
+//! to admit no further client, the node stops and names the line. Stopping for every line of
+//! another image would refuse leftovers that the original ignores.
 
 use std::collections::BTreeSet;
 

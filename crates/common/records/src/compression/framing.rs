@@ -1,4 +1,4 @@
-//! Which framings of each codec a producer may use (ADR 10).
+//! Which framings of each codec a producer may use (crates/common/records/src/admit.rs).
 //!
 //! The codecs' formats allow more than Kafka's consumers can read. These checks look at frame and
 //! block headers only; the decoder checks the rest.

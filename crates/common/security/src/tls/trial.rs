@@ -1,7 +1,10 @@
 //! Tests new keystores and truststores with in-memory handshakes, before a node uses them for
-//! connections to other nodes (ADR 65).
+//! connections to other nodes.
 //!
 //! The node plays both ends, assuming that its peers have either its old settings or its new ones.
+//!
+//! A test against the real peers would make a renewal depend on their being up, and on the order in
+//! which they get their trust stores.
 
 use std::{io, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! Asks the controllers which levels of `ottla.version` they support (ADR 35).
+//! Asks the controllers which levels of `ottla.version` they support
+//! (docs/internals/metadata.md#feature-levels).
 //!
 //! # Invariant
 //! Levels are requested afresh for each upgrade, because a controller that is down may return with

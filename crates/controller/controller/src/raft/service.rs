@@ -198,7 +198,7 @@ impl RaftService {
         let reason = format!(
             "the log of leader {} contradicts metadata committed here up to index {}: a majority \
              of the voters lost data or was restored from older copies; this controller keeps its \
-             log, see \"Restoring a controller\" in docs/operations/procedures.md",
+             log, see \"Restoring a controller\" in docs/operations/recovery.md",
             vote.leader_id.node_id.node_id, committed.index
         );
         self.quorum.fail(reason.clone());

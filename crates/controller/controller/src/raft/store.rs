@@ -57,7 +57,7 @@ pub(crate) enum StoreError {
     /// The store has lost writes that it had acknowledged (guarantee `corruption-detected`).
     #[error(
         "in __cluster_metadata, a file is missing or damaged: {0} (see \"The controller's store\" in \
-         docs/operations/damaged-files.md)"
+         docs/operations/recovery.md#damaged-files)"
     )]
     LostWrites(String),
     #[error("the controller's store has failed: {0}")]

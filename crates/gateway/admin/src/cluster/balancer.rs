@@ -1,5 +1,5 @@
-//! DescribeBalancer, StartBalancer, AlterBrokerFlag, AlterReplicationFactor and AdoptTopics (ADR
-//! 45).
+//! DescribeBalancer, StartBalancer, AlterBrokerFlag, AlterReplicationFactor and AdoptTopics
+//! (docs/internals/metadata.md#the-balancer).
 
 use std::collections::BTreeSet;
 

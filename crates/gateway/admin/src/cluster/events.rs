@@ -1,4 +1,5 @@
-//! DescribeEvents: returns the events in this broker's history that the caller may see (ADR 40).
+//! DescribeEvents: returns the events in this broker's history that the caller may see
+//! (crates/broker/events/src/lib.rs).
 
 use std::collections::BTreeMap;
 

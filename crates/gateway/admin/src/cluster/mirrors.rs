@@ -1,4 +1,4 @@
-//! AlterMirror and DescribeMirrors (ADR 50).
+//! AlterMirror and DescribeMirrors (docs/internals/copies.md#mirrors).
 
 use uuid::Uuid;
 

@@ -85,7 +85,7 @@ fn awaited_by(image: &Image, record: &PartitionRecord) -> String {
         let advice = if brokers(&|id| is_complete(id) && is_down(id), "").is_some() {
             ""
         } else {
-            " (correct that broker's disk or permissions and restart it; if the log is lost, see \"No replica is eligible\" in docs/operations/procedures.md)"
+            " (correct that broker's disk or permissions and restart it; if the log is lost, see \"No replica is eligible\" in docs/operations/recovery.md)"
         };
         format!(
             "the election waits for the log of broker {complete}, because no other is known to be complete{advice}"
@@ -95,6 +95,6 @@ fn awaited_by(image: &Image, record: &PartitionRecord) -> String {
             "the election waits to compare the log of broker {down}, because none is known to be complete"
         )
     } else {
-        "no log is known to be complete (see \"No replica is eligible\" in docs/operations/procedures.md)".to_owned()
+        "no log is known to be complete (see \"No replica is eligible\" in docs/operations/recovery.md)".to_owned()
     }
 }

@@ -1,4 +1,5 @@
-//! DiagnoseGroups: says why groups do or do not consume (ADR 83).
+//! DiagnoseGroups: says why groups do or do not consume
+//! (docs/internals/coordinators.md#diagnosis-of-groups).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

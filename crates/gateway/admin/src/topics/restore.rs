@@ -1,4 +1,4 @@
-//! RestoreTopic: creates a topic from a restore point (ADR 49).
+//! RestoreTopic: creates a topic from a restore point (docs/internals/copies.md#restore-points).
 
 use ottla_events::Subject;
 use ottla_gateway::{

@@ -1,5 +1,5 @@
 //! ListStrays, PurgeStrays and ImportStrays: manage stray partitions, which are logs on disk that
-//! the cluster metadata does not know (ADR 9).
+//! the cluster metadata does not know (docs/internals/storage.md#evidence-of-deletion).
 //!
 //! A change needs ALTER on the cluster, because a stray partition may hold the data of any topic.
 

@@ -1,4 +1,5 @@
-//! ListDeletedTopics, CheckDeletedTopic, UndeleteTopic and PurgeTopic (ADR 33).
+//! ListDeletedTopics, CheckDeletedTopic, UndeleteTopic and PurgeTopic
+//! (docs/internals/metadata.md#soft-deletion).
 
 use tokio::time::Instant;
 use uuid::Uuid;

@@ -1,4 +1,4 @@
-//! Serves the node's own clients over socket pairs (ADR 30).
+//! Serves the node's own clients over socket pairs (crates/gateway/gateway/src/forwarding.rs).
 //!
 //! A single node often cannot connect to its own advertised address, trust its own certificate, or
 //! pass its own ACLs.

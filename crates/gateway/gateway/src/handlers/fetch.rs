@@ -385,7 +385,8 @@ fn key_of(cx: &RequestContext, image: &Image, id: PartitionId) -> PartitionKey {
 }
 
 /// Returns the leader that broker `local` names as the preferred read replica when it refuses a
-/// consumer with a rack. Without that, librdkafka may keep repeating the refused fetch (ADR 46).
+/// consumer with a rack. Without that, librdkafka may keep repeating the refused fetch
+/// (docs/internals/replication.md#fetching-from-followers).
 ///
 /// librdkafka ignores the error of such a response, and does not refresh its metadata. So this
 /// returns `None` if the consumer has sent another leader epoch. It also returns `None` while

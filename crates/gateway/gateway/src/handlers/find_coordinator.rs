@@ -79,7 +79,8 @@ async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rej
             };
             let group_id = group_of_share_key(key).ok_or_else(invalid)?;
             authorize(Resource::group(group_id))?;
-            // The group's coordinator also stores its share partitions (ADR 26).
+            // The group's coordinator also stores its share partitions
+            // (docs/internals/coordinators.md#share-state).
             let found = cx
                 .groups()
                 .find_coordinator(group_id, cx.default_deadline());
@@ -122,7 +123,7 @@ fn group_of_share_key(key: &str) -> Option<&str> {
 
 /// Returns the coordinator of a transactional id. If the replica stream from that broker has just
 /// broken, waits briefly for a new coordinator, so that the client is not sent to a dead broker and
-/// does not back off (ADR 4).
+/// does not back off (docs/internals/replication.md#fast-failover).
 async fn transaction_coordinator(cx: &RequestContext, key: &str) -> Option<BrokerId> {
     let coordinator = cx.transactions().coordinator();
     coordinator

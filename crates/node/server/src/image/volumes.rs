@@ -1,5 +1,9 @@
 //! Chooses the log directory among a container's volumes.
 //!
+//! If `log.dirs` is on no volume, a volume at one of the usual data paths is used instead, since
+//! nobody mounts one there to leave it empty. Symbolic links from those paths would not work,
+//! because a mount replaces the link.
+//!
 //! # Invariants
 //! * A node does not start with an empty directory while one of the searched paths holds Ottla's or
 //!   Kafka's data.

@@ -1,4 +1,5 @@
-//! Metrics of a node's disk and network probes, and of the degradations found by them (ADR 58).
+//! Metrics of a node's disk and network probes, and of the degradations found by them
+//! (docs/internals/replication.md#slow-nodes).
 
 use std::{fmt, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Keeps a broker's history of events in its log directory (ADR 40).
+//! Keeps a broker's history of events in its log directory (crates/broker/events/src/lib.rs).
 
 use std::time::Duration;
 

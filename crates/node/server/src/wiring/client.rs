@@ -1,4 +1,5 @@
-//! Builds the configuration of a node's clients to its own cluster (ADR 30).
+//! Builds the configuration of a node's clients to its own cluster
+//! (crates/gateway/gateway/src/forwarding.rs).
 
 use std::os::unix::net::UnixStream;
 

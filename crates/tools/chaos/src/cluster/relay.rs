@@ -4,8 +4,9 @@
 //! # Invariants
 //! * A connection between two nodes is subject to the network faults of both nodes, whichever
 //!   opened it: it leaves one node through a [`Gate`] and enters the other node through a [`Gate`].
-//! * The ports of a dead node refuse connections, which fast failover depends on (ADR 4). If the
-//!   node is partitioned or has lost power, its ports do not respond at all.
+//! * The ports of a dead node refuse connections, which fast failover depends on
+//!   (docs/internals/replication.md#fast-failover). If the node is partitioned or has lost power,
+//!   its ports do not respond at all.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 

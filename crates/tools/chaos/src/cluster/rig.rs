@@ -1,9 +1,9 @@
 //! A test rig: a cluster that another program runs, with additional faults that the other program
 //! implements.
 //!
-//! Ottla's own tests use a rig for faults that need root (docs/internals/chaos.md). It is not a
-//! stable interface. A call is one connection to a Unix socket, with one line of JSON each way:
-//! `["halt", [1, 2], "kill"]` gets `{"Ok": null}` or `{"Err": "reason"}`.
+//! Ottla's own tests use a rig for faults that need root (docs/internals/testing.md#chaos). It is
+//! not a stable interface. A call is one connection to a Unix socket, with one line of JSON each
+//! way: `["halt", [1, 2], "kill"]` gets `{"Ok": null}` or `{"Err": "reason"}`.
 
 use std::{collections::BTreeMap, fs, path::Path, path::PathBuf};
 

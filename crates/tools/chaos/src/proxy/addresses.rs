@@ -101,7 +101,7 @@ impl Rewriter<'_> {
         visit(&mut response, &mut |id, host, port| {
             match self.ports.get(&id.0) {
                 // No address to replace: the entry is an error, a field that this version lacks, or
-                // a fenced broker (ADR 41).
+                // a fenced broker (docs/internals/replication.md#refresh-hints).
                 _ if host.is_empty() || *port == 0 => {}
                 Some(own) => {
                     *host = self.host.to_string().into();

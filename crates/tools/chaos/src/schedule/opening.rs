@@ -39,7 +39,8 @@ const STAGES: [&[(&str, Applies)]; 4] = [
         ("freeze all for 6s", |used| used.has_fragile_client),
         ("kill coordinator for 2s", |used| used.has_fragile_client),
         // The fault lasts 11 s, because a leader that has lost contact with the quorum delays
-        // the acks=1 responses of a topic without fsync for 9 s (ADR 54).
+        // the acks=1 responses of a topic without fsync for 9 s
+        // (docs/internals/replication.md#no-worse-than-kafka).
         ("isolate leader for 11s", |used| used.has_weak_acks),
         ("lost-ack app for 1s", |used| used.has_acknowledgement),
     ],

@@ -34,7 +34,7 @@ Examples:
   ottla cluster debug-check --topic 'orders-*' --last 100000
   ottla cluster debug-check --patience 2m -o json
 
-Checks, by the name of their guarantee in docs/reference/reliability.md:
+Checks, by the name of their guarantee in docs/reference/guarantees.md:
   epoch-fencing              no two brokers name different leaders for one leader epoch
   log-matching               two replicas that have a batch with the same offset and leader epoch are
                              identical up to that batch; leader epochs increase along each log

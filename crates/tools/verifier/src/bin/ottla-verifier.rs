@@ -22,7 +22,7 @@ Examples:
   ottla-verifier --output json run.jsonl | jq '.groups[].rule'
   zstdcat run.jsonl.zst | ottla-verifier -
 
-docs/internals/verifier.md has the rules and the format.";
+crates/tools/verifier/README.md has the rules and the format.";
 
 /// Check a test run's history for lost, duplicated or reordered records
 #[derive(Debug, Parser)]

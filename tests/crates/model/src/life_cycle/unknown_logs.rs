@@ -1,4 +1,5 @@
-//! Three brokers whose logs the controller knows to be complete or incomplete, or does not know (ADR 79).
+//! Three brokers whose logs the controller knows to be complete or incomplete, or does not know
+//! (docs/internals/replication.md#unknown-logs).
 //!
 //! The controller is the production state machine. Replication is reduced to its result: a replica has all
 //! committed records or not. Messages are not delayed, so states that differ only in their epochs are equal.

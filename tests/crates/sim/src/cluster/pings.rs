@@ -1,4 +1,5 @@
-//! Simulates the pings with which brokers measure the latency to each other (ADR 58).
+//! Simulates the pings with which brokers measure the latency to each other
+//! (docs/internals/replication.md#slow-nodes).
 
 use ottla_broker::driven::Ping;
 use ottla_types::BrokerEpoch;

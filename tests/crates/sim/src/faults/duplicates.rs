@@ -1,5 +1,5 @@
 //! Simulates the operator who repairs a broker that refuses to start because two of its disks have
-//! a copy of one partition (ADR 47).
+//! a copy of one partition (docs/internals/storage.md#several-disks).
 
 use ottla_types::PartitionId;
 

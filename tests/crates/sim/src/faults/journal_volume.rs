@@ -43,8 +43,8 @@ impl World {
         self.nodes[node].journal_volume = Some(JournalVolume::empty(rng));
     }
 
-    /// Follows `docs/operations/journal-volume.md` after a start was refused because the journal that
-    /// `control` names is absent.
+    /// Follows `docs/operations/hardware.md#a-volume-for-the-journal` after a start was refused
+    /// because the journal that `control` names is absent.
     pub(crate) fn restore_or_give_up_journal(&mut self, node: usize, control: &Path) {
         let at = &mut self.nodes[node];
         if let Some(volume) = at

@@ -1,4 +1,5 @@
-//! A fetch session skips its quiet partitions, and misses no change of them (ADR 76).
+//! A fetch session skips its quiet partitions, and misses no change of them
+//! (crates/broker/broker/src/fetch/quiet.rs).
 
 use ottla_broker::{FetchError, FetchRequest, FetchResult, QuietPartitions};
 use ottla_mutants::Mutant;

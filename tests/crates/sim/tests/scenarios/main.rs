@@ -1,5 +1,5 @@
 //! Scripted tests of a whole cluster. All checks of the simulator run during each, so a script
-//! asserts only what is special to it. See `docs/internals/simulation.md`.
+//! asserts only what is special to it. See `docs/internals/testing.md#the-simulator`.
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 mod bucket;

@@ -154,7 +154,7 @@ fn a_followers_sync_counts_even_if_the_new_leader_gets_its_metadata_late() {
 }
 
 /// The simulated disk fails any call from a network thread, because a real one would block every
-/// connection on that thread (ADR 69).
+/// connection on that thread (docs/internals/replication.md#acknowledgements).
 #[test]
 fn follower_acknowledgements_are_processed_without_disk_io_on_a_network_thread() {
     Scenario::default()

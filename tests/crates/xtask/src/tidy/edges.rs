@@ -56,7 +56,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-invariants", &["types", "records"]),
     ("ottla-security", &["tasks", "budget", "types"]),
     ("ottla-storage", &["types", "format", "mutants", "records"]),
-    // One replica knows neither the metadata, the bucket nor a runtime (ADR 81).
+    // One replica knows neither the metadata, the bucket nor a runtime
+    // (docs/internals/replication.md#replica-policy).
     (
         "ottla-partition",
         &[

@@ -1,4 +1,5 @@
-//! Keeps one replica, the crates `replication` and `partition`, small enough to read alone (ADR 81).
+//! Keeps one replica, the crates `replication` and `partition`, small enough to read alone
+//! (docs/internals/replication.md#replica-policy).
 
 use anyhow::Result;
 

@@ -1,5 +1,5 @@
-//! Measures how much work this broker does, so that the controller can tell load from a fault (ADR
-//! 66).
+//! Measures how much work this broker does, so that the controller can tell load from a fault
+//! (docs/internals/storage.md#slow-work).
 
 use std::{
     collections::VecDeque,

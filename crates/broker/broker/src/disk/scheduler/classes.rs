@@ -44,10 +44,10 @@ pub(super) enum Threads {
 pub(super) enum Limit {
     None,
     /// Its bytes must fit into the disk's congestion window, so that a small sync finds only a short
-    /// queue at the device (ADR 66).
+    /// queue at the device (docs/internals/storage.md#slow-work).
     Window,
     /// While acknowledgements wait for the disk, all such jobs together get a quarter of its time
-    /// (ADR 61).
+    /// (docs/internals/storage.md#disk-scheduler).
     TimeShare,
 }
 

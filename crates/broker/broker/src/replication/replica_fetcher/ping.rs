@@ -1,5 +1,5 @@
 //! Pings another broker on a replica stream of its own, so that the ping passes the same listener,
-//! login and handshake as replication (ADR 58).
+//! login and handshake as replication (docs/internals/replication.md#slow-nodes).
 
 use bytes::Bytes;
 use futures::channel::{mpsc, oneshot};

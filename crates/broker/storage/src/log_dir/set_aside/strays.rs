@@ -1,6 +1,6 @@
 //! Stray partitions: logs that are neither assigned to this broker nor known to be deleted. The
 //! unfinished copy of a stopped move between disks also counts as a stray, until the broker removes
-//! it (ADR 47).
+//! it (docs/internals/storage.md#several-disks).
 
 use std::collections::BTreeSet;
 

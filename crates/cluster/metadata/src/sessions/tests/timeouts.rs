@@ -1,4 +1,5 @@
-//! Tests of the session timeout, and of the controller's own pauses (ADR 44).
+//! Tests of the session timeout, and of the controller's own pauses
+//! (docs/internals/replication.md#session-timeout).
 
 use super::*;
 

@@ -9,7 +9,7 @@ use crate::{context::RequestContext, translate::endpoints::endpoint};
 
 /// Returns whether a Metadata response still lists a fenced broker. Clients treat a missing broker
 /// as removed. Ottla fences sooner than Kafka, so it lists the broker until Kafka's session timeout
-/// would have expired (ADR 54).
+/// would have expired (docs/internals/replication.md#no-worse-than-kafka).
 ///
 /// Admin clients (recognized by naming no topic) and Ottla's own client send requests to every
 /// listed broker, so they get only live brokers.

@@ -66,8 +66,8 @@ impl Produce {
             };
             // Given a log start offset, Java's producer handles UNKNOWN_PRODUCER_ID in one of two
             // ways. A transactional producer aborts, which is safe. An idempotent producer resends
-            // in a new epoch, which may store the batch twice. So only the former gets one (ADR
-            // 53).
+            // in a new epoch, which may store the batch twice. So only the former gets one
+            // (docs/internals/storage.md#forgotten-producers).
             if row.error_code == ErrorCode::UnknownProducerId.code()
                 && self.request.transactional_id.is_some()
             {

@@ -1,5 +1,6 @@
 //! Writes with acks=all and without idempotence. A deposed leader may acknowledge these as a
-//! follower (ADR 54), and `acked-records-survive` must hold for them too.
+//! follower (docs/internals/replication.md#no-worse-than-kafka), and `acked-records-survive` must
+//! hold for them too.
 
 use ottla_broker::{Acks, AppendCondition, ProduceEntry, Produced, ReplicaRole};
 use ottla_records::{BatchBuilder, BatchHeader};
