@@ -144,7 +144,7 @@ def test_a_running_node_outlives_its_journal_volume(binary: Path, workspace: Pat
 @pytest.mark.root
 @pytest.mark.isolated("mount")
 def test_a_full_journal_volume_is_reported_and_an_unmounted_one_is_refused(binary: Path, workspace: Path) -> None:
-    disk = SmallDisk(workspace, "journal", 64)
+    disk = SmallDisk(workspace, "journal", 64, "ext4")
     with OttlaProcesses(binary, brokers=1, extra={KEY: str(disk.path)}) as cluster:
         records = _Records(cluster)
         records.write_through_journal()
@@ -161,6 +161,30 @@ def test_a_full_journal_volume_is_reported_and_an_unmounted_one_is_refused(binar
         subprocess.run(["umount", disk.path], check=True)
         assert_refused(cluster, 1, "nothing is mounted on")
         assert not list(disk.path.iterdir())
+
+
+@pytest.mark.full
+@pytest.mark.root
+@pytest.mark.isolated("mount")
+@pytest.mark.parametrize("file_system", ["tmpfs", "ramfs"])
+def test_a_journal_in_memory_is_refused_unless_the_logs_are_too(
+    binary: Path, workspace: Path, file_system: str
+) -> None:
+    memory = workspace / "memory"
+    memory.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "none", memory], check=True)
+    journal = workspace / "journal"
+    journal.mkdir()
+    subprocess.run(["mount", "-t", file_system, "none", journal], check=True)
+    settings = {KEY: str(journal / "new"), "log.dirs": str(memory / "logs")}
+    with OttlaProcesses(binary, brokers=1, extra=settings) as cluster:
+        cluster.stop(1)
+        process, log = cluster.start_with_changes(1, {"log.dirs": f"{memory / 'logs'},{workspace / 'logs'}"})
+        try:
+            assert process.wait(10) == 2 and "is in memory" in log.read_text()
+        finally:
+            process.signal(9)
+        assert not (workspace / "logs").exists()
 
 
 @pytest.mark.full

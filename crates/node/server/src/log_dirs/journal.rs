@@ -10,11 +10,14 @@ use ottla_storage::{DirOwner, DiskError, OsFiles};
 use super::{layout::Layout, resolve};
 use crate::exit::ExitReason;
 
-/// The type of a tmpfs: see statfs(2).
-const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+/// The types of tmpfs and ramfs: see statfs(2).
+const MEMORY_FILE_SYSTEMS: [rustix::fs::FsWord; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// Rejects a journal directory that overlaps a log directory, or whose volume is not mounted. The
 /// journal would be written under the mount point, and vanish when the volume is mounted again.
+///
+/// Also rejects a journal in memory for logs on a disk: it holds the only synced copy of the newest
+/// acknowledged records.
 pub(super) fn check_place(config: &ServerConfig) -> Result<(), ExitReason> {
     let Some(dir) = of_broker(config) else {
         return Ok(());
@@ -34,8 +37,25 @@ pub(super) fn check_place(config: &ServerConfig) -> Result<(), ExitReason> {
              journal volume, or unset the key; nothing was changed",
             mount.display()
         ))),
+        None if is_in_memory(dir) && !config.log_dirs.iter().all(|dir| is_in_memory(dir)) => {
+            Err(ExitReason::Config(format!(
+                "ottla.journal.dir: {} is in memory, so a power loss would lose acknowledged \
+                 records: move that directory to a disk and name it there, or, if the node last \
+                 stopped cleanly, unset the key; nothing was changed",
+                dir.display()
+            )))
+        }
         None => Ok(()),
     }
+}
+
+/// Returns whether `dir`, which need not exist, is on a tmpfs or a ramfs.
+fn is_in_memory(dir: &Path) -> bool {
+    let real = resolve(dir);
+    let found = real
+        .ancestors()
+        .find_map(|path| rustix::fs::statfs(path).ok());
+    found.is_some_and(|found| MEMORY_FILE_SYSTEMS.contains(&found.f_type))
 }
 
 /// Labels a new journal directory with the node id, and warns if it is not on a volume of its own.
@@ -58,10 +78,6 @@ pub(crate) fn claim(config: &ServerConfig) -> Result<(), ExitReason> {
     {
         warn!(path = %dir.display(),
             "ottla.journal.dir is on the file system of a log directory, so it adds no throughput");
-    }
-    if rustix::fs::statfs(dir).is_ok_and(|found| found.f_type == TMPFS_MAGIC) {
-        warn!(path = %dir.display(),
-            "ottla.journal.dir is in memory, so a power loss loses this node's newest records");
     }
     Ok(())
 }
