@@ -1,6 +1,9 @@
 """Nodes without `controller.quorum.voters` form one cluster or refuse to start; they never form several."""
 
 import signal
+import socket
+import struct
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -138,3 +141,32 @@ def test_if_zookeeper_is_unreachable_broker_1_runs_alone_and_broker_2_stops(serv
     assert "for ZooKeeper mode: running as a single node" in start(1).ready().log
     assert "  controller.quorum.voters=2@" in start(2).refusal()
     round_trip(settings.client(1))
+
+
+def _answer_as_zookeeper_with_a_broker(connection: socket.socket) -> None:
+    """Opens a session, and then answers each request with success and a list of one child, until the node leaves."""
+    with connection, connection.makefile("rb") as requests:
+        reply = struct.pack(">ii", 0, 6000)
+        is_open = False
+        while length := requests.read(4):
+            request = requests.read(int.from_bytes(length))
+            if is_open:
+                reply = request[:4] + struct.pack(">qiii", 0, 0, 1, 1) + b"0"
+            is_open = True
+            connection.sendall(len(reply).to_bytes(4) + reply)
+
+
+@pytest.mark.full
+@pytest.mark.isolated("net")
+def test_broker_1_does_not_serve_before_a_late_zookeeper_shows_another_broker(
+    server: Start, settings: Settings
+) -> None:
+    host = "192.0.2.1"
+    subprocess.run(["ip", "address", "add", f"{host}/32", "dev", "lo"], check=True)
+    node = server("node", f"{settings.single(1).replace('node.id', 'broker.id')} zookeeper.connect={host}:2181")
+    node.wait_for("ZooKeeper does not respond")
+    with socket.create_server((host, 2181)) as zookeeper:
+        zookeeper.settimeout(30)
+        _answer_as_zookeeper_with_a_broker(zookeeper.accept()[0])
+    assert " ready nodes=" not in node.log
+    assert "another broker uses ZooKeeper" in node.refusal()

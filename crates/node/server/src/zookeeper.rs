@@ -7,13 +7,15 @@
 //! cannot be formed through ZooKeeper, which does not know how many voters to wait for.
 //!
 //! # Invariants
-//! * A node starts only with the lock, or as broker 1 while ZooKeeper does not respond. Ids are
+//! * A node starts only with the lock, or as broker 1 if ZooKeeper does not respond. Ids are
 //!   unique, so at most one broker of a cluster starts without the lock.
+//! * Broker 1 waits for a ZooKeeper on another host until the brokers that started with it have
+//!   given up, so none of them gets the lock beside it.
 //! * A node stops if it sees another broker for longer than a dead broker's session could last.
 
 mod session;
 
-use std::{io, sync::mpsc, time::Duration};
+use std::{io, net::SocketAddr, sync::mpsc, time::Duration};
 
 use tokio::{sync::watch, time::Instant};
 use tracing::{info, warn};
@@ -30,8 +32,6 @@ const ROUND: Duration = Duration::from_millis(500);
 const RIVAL_LIMIT: Duration = Duration::from_secs(25);
 /// How long a node waits for a ZooKeeper that starts at the same time.
 const SILENCE_LIMIT: Duration = Duration::from_secs(60);
-/// How long broker 1 waits for ZooKeeper's first response before it starts without the lock.
-const FIRST_RESPONSE_LIMIT: Duration = Duration::from_millis(500);
 /// How long a stopping node waits for its session to close.
 const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
@@ -90,8 +90,11 @@ impl ZooKeeperLock {
         loop {
             let state = changes.borrow_and_update().clone();
             match (state, self.config.is_broker_1) {
-                (LockState::Alone, _) | (LockState::Unknown(_), true) => return Ok(()),
-                (LockState::NotAsked, true) if began.elapsed() >= FIRST_RESPONSE_LIMIT => {
+                (LockState::Alone, _) => return Ok(()),
+                // Testcontainers names a ZooKeeper in the broker's own container, which has none.
+                (LockState::Unknown(_), true)
+                    if is_loopback(&self.config.server) || began.elapsed() >= SILENCE_LIMIT =>
+                {
                     return Ok(());
                 }
                 (LockState::Lost, _) => return Err(ExitReason::Config(self.rival_message())),
@@ -135,6 +138,12 @@ impl ZooKeeperLock {
              so each would be a cluster of its own. {advice}"
         )
     }
+}
+
+/// Returns whether `host:port` is a loopback address.
+fn is_loopback(server: &str) -> bool {
+    let address = server.parse::<SocketAddr>();
+    server.starts_with("localhost:") || address.is_ok_and(|address| address.ip().is_loopback())
 }
 
 /// A ZooKeeper session, and whether it holds the lock.
