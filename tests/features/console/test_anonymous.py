@@ -1,5 +1,6 @@
 """The protection of a console without logins: origins, host names and the loopback rule."""
 
+import socket
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,7 @@ def _create_topic(site: Site) -> int:
 def test_other_websites_cannot_use_a_console_on_localhost(start_cluster: Start) -> None:
     # As behind a container's port mapping, the node cannot reach its own advertised address.
     settings = {"advertised.listeners": "PLAINTEXT://broker.invalid:1", "ottla.console.allowed.hosts": "*.proxy.test"}
+    settings["ottla.console.anonymous.full.access"] = "true"
     site = Site(start_cluster(settings, brokers=1).nodes[1].http)
     assert _create_topic(site) == 200
     del site.session.headers["Sec-Fetch-Site"]
@@ -30,7 +32,6 @@ def test_other_websites_cannot_use_a_console_on_localhost(start_cluster: Start) 
         *(({"Sec-Fetch-Site": relation}, 403) for relation in ("cross-site", "same-site")),
         *(({"Origin": origin}, 403) for origin in ("null", "http://127.0.0.1:1", "http://other.invalid")),
         ({"Host": "localhost.other.invalid", "Origin": "http://localhost.other.invalid"}, 421),
-        ({"X-Forwarded-For": "192.0.2.1"}, 403),
     ]
     for headers, status in cases:
         response = site.session.post(
@@ -43,6 +44,32 @@ def test_other_websites_cannot_use_a_console_on_localhost(start_cluster: Start) 
     for path in ("topics", "metrics", "metrics/cluster"):
         statuses = [site.session.get(site.url + path, headers={"Host": name}).status_code for name in names]
         assert statuses == [421, 200, 200, 200], path
+
+
+def test_the_users_of_a_proxy_on_the_same_host_are_not_local(start_cluster: Start) -> None:
+    address = start_cluster(brokers=1).nodes[1].http
+    site = Site(address)
+    assert _create_topic(site) == 200
+    cases = [
+        *(({"Host": host}, 303) for host in ("LOCALHOST", "kafka.localhost:80", "127.0.0.1:1", "[::1]:80")),
+        ({"Origin": "http://localhost:8080"}, 303),
+        *(({"Host": host}, 403) for host in ("my_proxy", "192.0.2.1:80", "kafka.internal")),
+        ({"Origin": "https://kafka.example.com"}, 403),
+        ({"X-Forwarded-For": "192.0.2.1"}, 403),
+        ({"X-Forwarded-Host": "my_proxy"}, 403),
+        ({"X-Forwarded-Proto": "https"}, 403),
+    ]
+    for headers, status in cases:
+        response = site.session.post(
+            f"{site.url}topics/t/produce", {"value": status}, headers=headers, allow_redirects=False
+        )
+        assert response.status_code == status, headers
+    assert set(search(site, "t")) == {"303"}
+    # What nginx sends for a bare `proxy_pass`.
+    for path, status in (("topics", b"200"), ("topics/t/messages", b"403")):
+        with socket.create_connection(address, timeout=30) as connection, connection.makefile("rb") as reply:
+            connection.sendall(f"GET /{path} HTTP/1.0\r\nHost: {address[0]}:{address[1]}\r\n\r\n".encode())
+            assert reply.readline().split()[1] == status, path
 
 
 @pytest.mark.full

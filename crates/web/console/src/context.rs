@@ -208,7 +208,8 @@ impl Context {
             return Ok(());
         }
         Err(PageError::forbidden(
-            "Without a login, messages and changes are available only on a loopback listener. Set \
+            "Without a login, messages and changes are available only on a loopback listener, \
+             under the name localhost or a loopback address, and without a proxy. Set \
              ottla.http.security.listener.name to enable logins, or \
              ottla.console.anonymous.full.access=true to allow everyone who can reach this port.",
         ))

@@ -3,11 +3,13 @@
 //!
 //! Every route except the assets is behind [`check`], so a new page is protected by default.
 
+use std::net::IpAddr;
+
 use askama::Template;
 use axum::{
     Extension,
     extract::{Request, State},
-    http::{HeaderMap, HeaderValue, StatusCode, request::Parts},
+    http::{HeaderMap, HeaderValue, StatusCode, Uri, Version, request::Parts},
     middleware::Next,
     response::{IntoResponse as _, Response},
 };
@@ -36,7 +38,14 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
 ];
 
 /// Headers that show that a request on a loopback listener came through a proxy.
-const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
+const PROXY_HEADERS: [&str; 6] = [
+    "forwarded",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    "x-real-ip",
+    "via",
+];
 
 #[derive(Template)]
 #[template(path = "error.html")]
@@ -99,7 +108,7 @@ async fn admit(cx: &mut Context, client: &HttpClient, request: &Parts) -> Result
         principal,
         console.node.image().map_err(PageError::unavailable)?,
     );
-    let is_local = console.is_loopback && !is_proxied(headers);
+    let is_local = console.is_loopback && !is_proxied(request);
     cx.full_access = !is_anonymous || is_local || console.anonymous_full_access;
     if request.method.is_safe() {
         return Ok(());
@@ -108,9 +117,28 @@ async fn admit(cx: &mut Context, client: &HttpClient, request: &Parts) -> Result
 }
 
 /// Returns whether the request came through a reverse proxy, in which case its client may be remote
-/// even on a loopback listener.
-fn is_proxied(headers: &HeaderMap) -> bool {
-    PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
+/// even on a loopback listener. A proxy that adds no header still shows in the address that the
+/// browser used, or in HTTP/1.0, which nginx speaks to its upstreams and no browser does.
+fn is_proxied(request: &Parts) -> bool {
+    let headers = &request.headers;
+    let mut addresses = ["host", "origin"]
+        .into_iter()
+        .filter_map(|name| headers.get(name));
+    request.version < Version::HTTP_11
+        || PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
+        || !addresses.all(names_loopback)
+}
+
+/// Returns whether a `Host` or `Origin` header names a loopback address.
+fn names_loopback(header: &HeaderValue) -> bool {
+    let Ok(uri) = Uri::try_from(header.as_bytes()) else {
+        return false;
+    };
+    let host = uri.host().unwrap_or_default().to_ascii_lowercase();
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost"
+        || host.ends_with(".localhost")
+        || address.is_ok_and(|address| address.is_loopback())
 }
 
 /// Rejects cross-site request forgery. Browsers send `Sec-Fetch-Site` to secure origins and
