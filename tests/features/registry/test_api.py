@@ -144,6 +144,19 @@ def test_the_compatibility_endpoint_returns_verdicts_and_messages(rest: Rest, su
     assert rest.error("PUT /config/", {"compatibility": "nonsense"}) == 42203  # Apicurio #7971
 
 
+@pytest.mark.parametrize("check", ["validateFields", "validateRules"])
+def test_a_check_that_does_not_exist_is_refused_except_in_an_import(rest: Rest, subject: str, check: str) -> None:
+    put = f"PUT /config/{subject}"
+    assert rest(put, {check: False}) == {check: False}
+    assert rest.error(put, {"compatibility": "NONE", check: True}) == 42203
+    assert rest(f"GET /config/{subject}") == {"compatibilityLevel": "BACKWARD", check: False}
+    rest(f"PUT /mode/{subject}", {"mode": "IMPORT"})
+    rest(put, {check: True})
+    rest(f"PUT /mode/{subject}", {"mode": "READWRITE"})
+    rest(put, rest(f"GET /config/{subject}") | {"compatibilityLevel": "FULL"})
+    rest.register(subject, record(s="string"))
+
+
 def test_protobuf_schemas_work_with_references_and_serialized_descriptors(rest: Rest, subject: str) -> None:
     date = _proto('import "google/type/date.proto"; message Day { google.type.Date date = 1; }')
     rest.register(f"{subject}-day", date)  # Redpanda #5771

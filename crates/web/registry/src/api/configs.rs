@@ -62,6 +62,17 @@ pub(super) fn set(call: &Call<'_>) -> Result<Reply> {
         if !is_valid {
             return Err(Code::InvalidConfig.with(format!("Invalid {name}: expected {expected}.")));
         }
+        // These checks do not exist. An import copies them with the rest of a config, and a client may
+        // send back the config that it has read.
+        if matches!(name.as_str(), "validateFields" | "validateRules")
+            && value == true
+            && call.state.config(call.subject, &name) != true
+            && call.state.mode(call.subject) != Mode::Import
+        {
+            return Err(Code::InvalidConfig.with(format!(
+                "This registry does not support {name}: leave it out, or set it to false."
+            )));
+        }
         // An alias redirects the requests of all users, so its author must control the target.
         if name == "alias"
             && let Some(alias) = value.as_str().filter(|alias| !alias.is_empty())
