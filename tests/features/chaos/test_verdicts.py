@@ -298,7 +298,10 @@ def test_a_compose_service_runs_again_after_a_chaos_run_has_tested_it(run: Run, 
     containers.build_image(binary)
     # The pipe is the bug: the consumer commits what the producer has not sent.
     script = "trap exit TERM; ottla consume orders -g app --from-beginning -b $$B | ottla produce invoices -b $$B &wait"
+    # A copy runs only if it has the service's restrictions.
+    script = f"grep -q 'NoNewPrivs:.1' /proc/self/status && [ ! -w /etc/kafka ] || exit 9; {script}"
     service = {"image": containers.IMAGE, "entrypoint": ["sh", "-c", script], "environment": {"B": "broker-1:19091"}}
+    service |= {"security_opt": ["no-new-privileges:true"], "cap_drop": ["ALL"], "read_only": True, "tmpfs": ["/tmp"]}
     (workspace / "app.json").write_text(json.dumps({"services": {"app": service}}))
     with containers.OttlaContainers() as cluster:
         for topic in ("orders", "invoices"):

@@ -13,6 +13,7 @@
 
 mod discovery;
 mod docker;
+mod restrictions;
 mod service;
 mod wipe;
 

@@ -22,6 +22,7 @@ use tokio::{
 use super::{
     discovery,
     docker::{Container, Docker, items, text},
+    restrictions,
 };
 use crate::{
     application::Environment,
@@ -188,6 +189,8 @@ impl ComposeService {
         words.extend(
             items(&host_config["ExtraHosts"]).map(|host| format!("--add-host={}", text(host))),
         );
+        let profile = tempfile::NamedTempFile::new().context("create a temporary file")?;
+        words.extend(restrictions::options(host_config, profile.path())?);
         if is_first {
             words.extend(self.publish_options());
         }
