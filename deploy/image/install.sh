@@ -31,11 +31,8 @@ done
 script /usr/bin/zookeeper-server-start 'echo "zookeeper-server-start: this image has no ZooKeeper, and Ottla needs none" >&2' 'exit 1'
 
 # Ottla reads the variables itself, so these steps are empty. Testcontainers and many compose files edit and run them.
-for path in /etc/confluent/docker/{bash-config,configure,ensure} /opt/bitnami/scripts/kafka/setup.sh; do script "$path"; done
-# A usual edit formats with a new cluster id at every start, which fails from the second on. The node does its own checks.
-script /etc/confluent/docker/run \
-    /etc/confluent/docker/{configure,ensure}' || echo "run: an edited step failed; starting the node without it" >&2' \
-    'exec /etc/confluent/docker/launch'
+for path in /etc/confluent/docker/{bash-config,ensure} /opt/bitnami/scripts/kafka/setup.sh; do script "$path"; done
+install configure run /etc/confluent/docker
 for path in /etc/kafka/{kafka,server,kraft/server,docker/server}.properties /opt/{,bitnami/}kafka/config/{,kraft/}server.properties; do
     install -D --mode=644 /dev/null "$path"
 done

@@ -99,6 +99,24 @@ def test_the_first_error_stops_the_installation() -> None:
     assert done.returncode == 1 and done.stderr.count("cannot create directory") == 1, done.stderr
 
 
+@pytest.mark.parametrize(("line", "is_refused"), [
+    ("echo authorizer.class.name=x >>/opt/bitnami/kafka/config/server.properties", True),
+    ("(sleep 9 && kafka-acls.sh --add --deny-principal User:a --topic t) &", True),
+    ("(sleep 9 && kafka-topics.sh --create --topic t) & # see server.properties", False),
+])
+def test_an_init_script_that_may_restrict_access_is_not_skipped(
+    project: Make, tmp_path: Path, line: str, is_refused: bool
+) -> None:
+    (tmp_path / "init.sh").write_text(f"{line}\n")
+    (tmp_path / "init.sh").chmod(0o644)
+    mount = "./init.sh:/docker-entrypoint-initdb.d/init.sh:ro"
+    files = project(single(mount, environment={"KAFKA_CFG_NUM_PARTITIONS": "2"})).up()
+    if is_refused:
+        assert "may restrict access" in files.refusal()
+    else:
+        files.wait_ready()
+
+
 def test_a_node_starts_with_the_topics_of_its_variable(project: Make) -> None:
     files = project(single(environment={"KAFKA_CREATE_TOPICS": "kept:3:1,prices:1:1:compact"})).up()
     files.wait_ready()
