@@ -220,7 +220,7 @@ def test_a_check_reports_the_errors_of_a_start_and_changes_nothing(binary: Path,
     with OttlaProcesses(binary, brokers=1, extra=settings | {"sasl.enabled.mechanisms": "PLAIN"}) as cluster:
         file, data, new = cluster.config_path(1), cluster.data_dir(1), tmp_path / "new"
         assert cli.run("server --check --config", file).out == "The configuration is valid.\n"
-        cluster.cli.run("cluster health --wait 30s")
+        assert cluster.is_serving(1)
         cluster.stop(1)
         before = _contents(data)
         cli.run("server --check --config", file)

@@ -133,11 +133,19 @@ impl Files for MemFiles {
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut inner = self.inner.lock();
         inner.step()?;
-        if !matches!(inner.live.get(path), Some(Node::File(_))) {
+        let Some(Node::File(bytes)) = inner.live.get(path) else {
             return Err(io::ErrorKind::NotFound.into());
-        }
+        };
+        let size = bytes.lock().live.len() as u64;
         if inner.faults.refuses_all_changes() {
             return Err(io::Error::from_raw_os_error(ENOSPC));
+        }
+        // A replacement that did not fit gives its space back. Other files do not, so that a disk
+        // stays full for as long as a test says.
+        if path.to_string_lossy().ends_with(crate::names::TEMPORARY)
+            && let Some(left) = &mut inner.faults.space_left
+        {
+            *left += size;
         }
         inner.change(NameChange::Remove(path.to_owned()));
         Ok(())

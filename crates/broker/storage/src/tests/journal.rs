@@ -267,7 +267,15 @@ fn replay_does_not_restore_compacted_batches() {
         segment_bytes: 600,
         ..LogConfig::default()
     });
-    append_flushed(&mut rig, SECRET, 4);
+    for _ in 0..4 {
+        let mut keyed = ottla_records::BatchBuilder::new(NOW.0);
+        keyed.push(NOW.0, Some(b"key"), Some(SECRET.as_bytes()), &[]);
+        rig.log
+            .append_as_leader(keyed.build(), epoch(0), NOW)
+            .unwrap();
+        rig.flush();
+        rig.maintain_journal(0);
+    }
     let plan = rig
         .log
         .plan_cleaning(NOW, offset(9), false)

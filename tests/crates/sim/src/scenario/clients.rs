@@ -306,11 +306,11 @@ impl Cluster {
         let mut offset = self.world.checker().first_offset(id, local_start);
         let mut values = Vec::new();
         loop {
-            let bytes = bytes_of(
-                &self
-                    .fetch(leader, id, offset)
-                    .expect("the leader serves its log"),
-            );
+            let mut request = self.fetch_request(leader, id, offset);
+            // Wait for the download of records that are only in the bucket.
+            request.min_bytes = (offset < local_start).into();
+            let fetched = self.fetch_with(leader, request);
+            let bytes = bytes_of(&fetched.expect("the leader serves its log"));
             if bytes.is_empty() {
                 return values;
             }

@@ -281,7 +281,8 @@ fn a_replica_whose_corrupt_batch_prevents_the_truncation_for_a_promotion_is_repa
 
 #[test]
 fn records_beyond_the_cut_are_reported_once_although_corruption_delays_their_truncation() {
-    Scenario::default().run_on_standby(|cluster| {
+    let scenario = Scenario::default().tune(|params| params.segment_bytes = 1 << 20);
+    scenario.run_on_standby(|cluster| {
         let id = partition_beyond_its_cut(cluster);
         // The truncation reads the cut's segment from its first batch. The copy uses the index.
         let cut = cut_of(cluster, id).get();
