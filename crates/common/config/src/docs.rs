@@ -23,7 +23,8 @@ environment, then the file, then the default. For keys that affect durability or
   A secured node reads the security settings of [one image](../guide/from-kafka.md#security) only.
   Without `listeners`, the ports of `KAFKA_ADVERTISED_LISTENERS` are bound on every interface.
 - An invalid value stops the start. An unknown or removed key gets a warning with the nearest known
-  key; it is an error if it starts with `ottla.` or looks like a misspelt security key. A file that
+  key; it is an error if it starts with `ottla.` or looks like a misspelt security key. Outside
+  the environment, so is a misspelling of `log.dirs`, `log.cleanup.policy` or a retention limit. A file that
   sets nothing is an error too. `ottla server --check` finds these errors without starting the node.
 - Addresses bind as on the JVM: a host name prefers its IPv4 address, and an empty host or `0.0.0.0`
   accepts both IPv4 and IPv6. An empty host is advertised as the machine's name, fully qualified if

@@ -423,10 +423,10 @@ controller.listener.names=CONTROLLER
 
     #[test]
     fn an_unknown_key_is_reported_with_its_origin_and_a_suggestion() {
-        let loaded = ServerConfig::load(&load("log.retension.ms=5", &[], &[])).unwrap();
+        let loaded = ServerConfig::load(&load("log.segmnet.bytes=5", &[], &[])).unwrap();
         assert_eq!(
             loaded.warnings,
-            ["log.retension.ms (f line 7): unknown key, ignored; did you mean log.retention.ms?"]
+            ["log.segmnet.bytes (f line 7): unknown key, ignored; did you mean log.segment.bytes?"]
         );
         let error = errors(&load("", &[], &["ottla.shard=5"])).remove(0);
         assert_eq!(error.nearest, Some("ottla.shards"));

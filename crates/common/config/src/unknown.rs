@@ -1,13 +1,13 @@
 //! Keys that are not in the table.
 //!
 //! Kafka ignores them, and real files are full of removed, vendor and client keys, so they only get
-//! a warning. An unknown security key is an error, in a node and in a client. Values are never
-//! shown, since an unknown key may hold a secret.
+//! a warning. An unknown security key is an error, in a node and in a client, and so is a misspelt
+//! key that would keep records. Values are never shown, since an unknown key may hold a secret.
 
 use crate::{
     error::ConfigError,
     implied::CLUSTER_KEYS,
-    statics::Setting,
+    statics::{Origin, Setting},
     tables::{broker_key, broker_keys, nearest},
 };
 
@@ -20,6 +20,16 @@ const SECURITY_SWITCHES: [&str; 7] = [
     "security.inter.broker.protocol",
     "ssl.client.auth",
     "super.users",
+];
+/// Keys that say where records are kept, and for how long. If one is misspelt, its default applies.
+const DATA_KEYS: [&str; 7] = [
+    "log.cleanup.policy",
+    "log.dirs",
+    "log.retention.bytes",
+    "log.retention.hours",
+    "log.retention.minutes",
+    "log.retention.ms",
+    "offsets.retention.minutes",
 ];
 const SECURITY_PREFIXES: [&str; 7] = [
     "authorizer.",
@@ -118,6 +128,13 @@ pub(crate) fn check(
     }
     if is_unknown_security_key(key) && !setting.value.is_empty() {
         return Err(report(UNKNOWN_SECURITY_KEY, nearest(key, broker_keys())));
+    }
+    // Compose files have such variables, and work with Kafka's images.
+    if !matches!(origin, Origin::Environment(_))
+        && let Some(meant) = DATA_KEYS.into_iter().find(|known| is_typo(key, known))
+    {
+        let reason = "unknown key; ignoring it could lose records";
+        return Err(report(reason, nearest(key, broker_keys()).or(Some(meant))));
     }
     let mut cluster_keys = CLUSTER_KEYS.into_iter();
     if single_node

@@ -129,3 +129,9 @@ fn a_listeners_key_without_effect_does_not_reach_the_listener() {
         }
     }
 }
+
+#[test]
+fn a_misspelt_retention_is_an_error() {
+    let error = load(Site::Image, "log.retension.ms=-1").unwrap_err();
+    assert!(error.contains("could lose records") && error.contains("log.retention.ms"));
+}
