@@ -65,7 +65,7 @@ pub use api::{
 };
 pub use assembly::StartError;
 pub use background::strays::StrayError;
-pub use config::authorizers::brokers_without_authorizer;
+pub use config::authorizers::{MissingAuthorizer, brokers_without_authorizer, check_authorizer};
 pub use config::cluster_configs::ClusterConfigs;
 pub use config::settings::TopicSettings;
 pub use config::{BrokerConfig, LogDirConfig, TuneLog};

@@ -2,6 +2,8 @@
 
 use std::{path::PathBuf, sync::Arc};
 
+use ottla_controller::Survivor;
+
 use crate::{
     exit::ExitReason,
     listen,
@@ -10,6 +12,7 @@ use crate::{
     remote::NodeBucket,
     run::{check_directories, load, read_sources},
     security::NodeSecurity,
+    wiring,
 };
 
 /// Checks a configuration, and the files and directories that it names, as a start does. The node may
@@ -21,6 +24,14 @@ pub fn check_server(file: Option<PathBuf>, overrides: Vec<String>) -> Result<(),
     let config = load(&read_sources(file, overrides)?)?;
     listen::resolve_hosts(&config)?;
     check_directories(&config, Locks::Ignored)?;
+    // A start asks the active controller. Here only a node with both roles has the metadata at hand.
+    if config.roles.broker
+        && config.roles.controller
+        && let Ok(store) = Survivor::read(&wiring::controller_config(&config))
+    {
+        ottla_broker::check_authorizer(store.image(), &config, false)
+            .map_err(|refusal| ExitReason::Fatal(refusal.to_string()))?;
+    }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

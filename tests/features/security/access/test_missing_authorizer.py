@@ -1,6 +1,7 @@
 """A broker does not stop enforcing ACLs because a line of its configuration is gone (guarantee `access-control`)."""
 
 from harness import http
+from harness.cli import Cli
 from harness.ottla import OttlaProcesses, Start
 
 _CLASS = "authorizer.class.name"
@@ -20,6 +21,8 @@ def _assert_refused(cluster: OttlaProcesses, node: int, reason: str) -> None:
 
 def test_a_broker_gives_up_its_authorizer_only_if_it_is_told_to(start_cluster: Start) -> None:
     cluster = start_cluster(_SECURED)
+    check = ("server --check --config", cluster.config_path(3), *(f"--override={key}=" for key in _OPEN))
+    assert "it has run with an authorizer" in Cli(cluster.binary).run(*check, code=3).err
     cluster.stop(3)
     _assert_refused(cluster, 3, "it has run with an authorizer")
 

@@ -161,7 +161,7 @@ impl Parts {
         let mut opened = self.disks.iter().map(|disk| &disk.opened);
         let is_new = opened.all(|opened| opened.formation_id.is_none());
         let image = self.shared.controller_client.metadata().load();
-        authorizers::check_start(&image, &self.shared.config.server, is_new)
+        authorizers::check_authorizer(&image, &self.shared.config.server, is_new)
     }
 
     /// Publishes in the metadata this broker's internal topics and the static configs that other

@@ -18,11 +18,14 @@ pub(super) const HAS_AUTHORIZER: &str = "ottla.has.authorizer";
      Set it to org.apache.kafka.metadata.authorizer.StandardAuthorizer, or, to stop enforcing ACLs, \
      start once with ottla.authorizer.optional=true"
 )]
-pub(crate) struct MissingAuthorizer(&'static str);
+pub struct MissingAuthorizer(&'static str);
 
 /// Checks that the broker may serve with its configuration. `is_new` says that it joins the cluster,
 /// so that anything published under its id was another broker's.
-pub(crate) fn check_start(
+///
+/// # Errors
+/// The broker has no authorizer, and would serve what one has protected.
+pub fn check_authorizer(
     image: &Image,
     server: &ServerConfig,
     is_new: bool,
