@@ -28,8 +28,7 @@ pub struct LogBounds {
     pub new_leader_end: Offset,
 }
 
-/// The end of the records that a log keeps of those copied from another cluster
-/// (docs/internals/copies.md#mirrors).
+/// The end of the records that a log keeps of those copied from another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Cut {
     pub offset: Offset,

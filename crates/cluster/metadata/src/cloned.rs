@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use ottla_types::{LeaderEpoch, Offset, PartitionId, ProducerId};
 
-use crate::Image;
-
 /// The state of the transactions that a clone took over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -38,11 +36,4 @@ pub struct CloneReport {
     pub cuts: Vec<(PartitionId, CloneCut)>,
     /// The coordinators that have loaded, and have ended the original's transactions that they know.
     pub coordinators: Vec<PartitionId>,
-}
-
-impl Image {
-    /// Returns one cut for each time that the partition was cloned, oldest first.
-    pub fn clone_cuts_of(&self, id: PartitionId) -> &[CloneCut] {
-        self.clone_cuts.get(&id).map_or(&[], Vec::as_slice)
-    }
 }

@@ -2,6 +2,7 @@
 
 mod mirror;
 mod remote;
+mod rollback;
 
 use std::collections::BTreeSet;
 

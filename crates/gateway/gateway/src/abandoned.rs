@@ -23,8 +23,6 @@ use tokio::time::Instant;
 use ottla_budget::{Ledger, Tenant, Usage};
 use ottla_coordinator_runtime::transactions::Producer;
 
-use crate::context::RequestContext;
-
 /// Maximum number of remembered senders, which take about 6 MiB. The requests of further senders are
 /// served unchecked.
 const SENDERS_MAX: usize = 65_536;
@@ -52,8 +50,8 @@ pub(crate) enum Sender<'a> {
 /// A connection's place in the order in which connections were accepted.
 #[derive(Debug)]
 pub(crate) struct ConnectionOrder {
-    number: u64,
-    is_abandoned: AtomicBool,
+    pub(crate) number: u64,
+    pub(crate) is_abandoned: AtomicBool,
 }
 
 impl ConnectionOrder {
@@ -103,7 +101,13 @@ impl Senders {
     }
 
     /// Notes a request on `connection`. Returns false if its sender has used a newer one.
-    fn admit(&self, tenant: &Tenant, sender: Sender<'_>, connection: u64, now: Instant) -> bool {
+    pub(crate) fn admit(
+        &self,
+        tenant: &Tenant,
+        sender: Sender<'_>,
+        connection: u64,
+        now: Instant,
+    ) -> bool {
         let key = self.hasher.hash_one((tenant.as_str(), sender));
         let mut table = self.table.lock();
         if let Some(newest) = table.newest.get_mut(&key) {
@@ -136,35 +140,6 @@ impl Table {
         for (_, expired) in self.newest.extract_if(is_expired) {
             self.ledger.release(&expired.tenant, 1);
         }
-    }
-}
-
-impl RequestContext {
-    /// Returns whether the request is stale. If so, the handler must not execute it, and its response
-    /// is not sent. Call this after the handler's last wait, directly before the request takes effect.
-    pub(crate) fn is_stale(&self, sender: Sender<'_>) -> bool {
-        let Some(order) = &self.peer.client.order else {
-            return false;
-        };
-        let senders = &self.shared.senders;
-        if senders.admit(&self.peer.tenant, sender, order.number, Instant::now()) {
-            return false;
-        }
-        if !order.is_abandoned.swap(true, Relaxed) {
-            tracing::info!(
-                api = self.header.api.name(),
-                client_id = self.client_id(),
-                address = %self.peer.address,
-                "dropping a request that was delayed on an abandoned connection"
-            );
-        }
-        true
-    }
-
-    /// Returns whether the connection has carried a stale request, and must be closed.
-    pub(crate) fn is_abandoned(&self) -> bool {
-        let order = self.peer.client.order.as_ref();
-        order.is_some_and(|order| order.is_abandoned.load(Relaxed))
     }
 }
 

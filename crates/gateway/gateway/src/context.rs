@@ -5,6 +5,7 @@ mod activity;
 mod rights;
 mod role;
 mod route;
+mod stale;
 
 use std::{any::Any, sync::Arc, time::Duration};
 

@@ -337,7 +337,8 @@ fn a_clone_lowers_only_the_originals_offsets_and_only_once_it_knows_the_end_of_t
     assert_eq!(resumed(&world, at(40)), Ok(30));
 
     let topics = CloneTopics(world.topics.clone(), at(20));
-    let (request, token) = (commit_request(None, "t", 30), world.token());
+    let request = commit_request(None, "t", 30);
+    let token = world.token();
     let kind = crate::CommitKind::Plain;
     world
         .coordinator

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use ottla_coordinator::MemberState;
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
-use super::{measured::Partition, uncommitted::Unconsumed};
+use super::measured::Partition;
 
 /// How long nothing must have happened before a consumer counts as stalled. It is six times the
 /// default `auto.commit.interval.ms`.
@@ -34,6 +34,28 @@ pub(crate) struct History {
     pub(super) tracks: BTreeMap<PartitionId, Track>,
     /// The members that a rebalance waits for: in which generation, and since when.
     pub(super) awaited: BTreeMap<String, (i32, MonotonicMs)>,
+}
+
+/// Which records of a partition without a committed offset the group is known to owe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Unconsumed {
+    #[default]
+    NoneKnown,
+    /// Those that were written while the group was watched, the first of them before this time.
+    Since(MonotonicMs),
+    /// All, because the group's consumer has begun at the log start offset.
+    All,
+}
+
+impl Unconsumed {
+    /// Returns a lower bound of the lag in seconds. `now_ms` is `now` on the wall clock.
+    pub(crate) fn seconds(self, partition: &Partition, now: MonotonicMs, now_ms: i64) -> f64 {
+        match self {
+            Unconsumed::NoneKnown => 0.0,
+            Unconsumed::Since(at) => now.ms_since(at) as f64 / 1000.0,
+            Unconsumed::All => partition.backlog.map_or(0.0, |all| all.age_seconds(now_ms)),
+        }
+    }
 }
 
 /// The history of a partition since the group was last seen at its end.

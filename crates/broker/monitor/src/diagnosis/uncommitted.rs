@@ -4,31 +4,7 @@
 //! commits a partition from which it has read nothing. So records count only on evidence that the
 //! group has not skipped them.
 
-use ottla_types::MonotonicMs;
-
-use super::{evidence::Evidence, measured::Partition};
-
-/// Which records of a partition without a committed offset the group is known to owe.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Unconsumed {
-    #[default]
-    NoneKnown,
-    /// Those that were written while the group was watched, the first of them before this time.
-    Since(MonotonicMs),
-    /// All, because the group's consumer has begun at the log start offset.
-    All,
-}
-
-impl Unconsumed {
-    /// Returns a lower bound of the lag in seconds. `now_ms` is `now` on the wall clock.
-    pub(crate) fn seconds(self, partition: &Partition, now: MonotonicMs, now_ms: i64) -> f64 {
-        match self {
-            Unconsumed::NoneKnown => 0.0,
-            Unconsumed::Since(at) => now.ms_since(at) as f64 / 1000.0,
-            Unconsumed::All => partition.backlog.map_or(0.0, |all| all.age_seconds(now_ms)),
-        }
-    }
-}
+use super::{evidence::Evidence, history::Unconsumed, measured::Partition};
 
 /// Returns what is known of each partition with records and no committed offset, from its history
 /// and its consumers' fetches. The result is empty for a group without any committed offset, which
