@@ -69,7 +69,7 @@ def test_a_changed_initial_password_takes_effect_and_a_broker_with_the_old_one_d
 
     cluster, ports = _with_scram_listeners(start_cluster, _users(admin="old"))
     check("old")
-    for broker, password, expected in ((1, "new", "new"), (2, "old", "new"), (1, "old", "old"), (2, "new", "new")):
+    for broker, password, expected in ((1, "new", "new"), (2, "old", "new"), (1, "old", "new"), (2, "new", "new")):
         cluster.restart_with(broker, _users(admin=password))
         check(expected)
 

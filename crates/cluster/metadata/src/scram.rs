@@ -20,7 +20,8 @@ pub enum ScramChange {
     /// Notes that a broker's static config has a new credential. If the broker had another before, the
     /// user gets the new one, unless a request has replaced or deleted the one from the configs.
     ///
-    /// Only a change counts, so a broker that restarts with the old config undoes nothing.
+    /// A credential that was replaced this way never returns, so a broker that starts with an old
+    /// config undoes nothing.
     List(BrokerId, ScramMechanism, ScramCredential),
 }
 
@@ -53,8 +54,14 @@ impl ScramChange {
                 });
                 let own = user.listed.entry(*broker_id).or_default();
                 let previous = own.insert(*mechanism, credential.clone());
-                if is_from_config && previous.is_some_and(|previous| previous != *credential) {
-                    user.credentials.insert(*mechanism, credential.clone());
+                let mut retired = user.retired.get(mechanism).into_iter().flatten();
+                if is_from_config
+                    && previous.is_some_and(|previous| previous != *credential)
+                    && !retired.any(|retired| retired == credential)
+                    && let Some(old) = user.credentials.insert(*mechanism, credential.clone())
+                    && old != *credential
+                {
+                    user.retired.entry(*mechanism).or_default().push(old);
                 }
             }
         }

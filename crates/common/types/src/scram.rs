@@ -80,6 +80,9 @@ pub struct ScramUser {
     /// The credentials that each broker had in `ottla.scram.initial.users` at its last start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub listed: BTreeMap<BrokerId, BTreeMap<ScramMechanism, ScramCredential>>,
+    /// The credentials from that key that a change of it has replaced. The key cannot bring them back.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retired: BTreeMap<ScramMechanism, Vec<ScramCredential>>,
 }
 
 /// All SCRAM users of a cluster.

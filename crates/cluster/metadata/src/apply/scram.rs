@@ -102,8 +102,8 @@ mod tests {
             // An unchanged and a new broker with the old config.
             (list(2, 1), Some(2)),
             (list(3, 1), Some(2)),
-            // The change is rolled back.
-            (list(1, 1), Some(1)),
+            // A changed broker is replaced by one with the old config.
+            (list(1, 1), Some(2)),
             (ScramChange::Upsert(Sha256, credential(3)), Some(3)),
             (list(1, 2), Some(3)),
             // The config catches up with the request, and so decides again.

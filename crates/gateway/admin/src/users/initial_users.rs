@@ -64,7 +64,9 @@ fn changed_entries(
         if stored.is_none() && admin.own_credentials.contains(&(name.clone(), mechanism)) {
             return None;
         }
-        let credential = stored.unwrap_or(configured).clone();
+        let mut retired = user.retired.get(&mechanism).into_iter().flatten();
+        let known = stored.or_else(|| retired.find(is_same));
+        let credential = known.unwrap_or(configured).clone();
         let change = ScramChange::List(broker_id, mechanism, credential);
         Some((name.clone(), change))
     });
