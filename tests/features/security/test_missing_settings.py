@@ -112,6 +112,11 @@ def test_data_in_the_old_default_directory_stops_the_start_with_the_command_that
     subprocess.run(["sh", "-c", move], check=True)
     with _serving(log, machine, "server"):
         assert cli.lines("orders") == lines
+    # What a rollback leaves behind: the earlier release starts empty in the old directory.
+    with _serving(log, machine, "server", "--override=log.dirs=/tmp/kafka-logs"):
+        pass
+    refusal = _refusal(machine, code=1)
+    assert "both hold a node's data" in refusal and "mv " not in refusal
 
 
 def test_what_a_node_creates_is_closed_to_other_users_but_not_to_its_group(binary: Path, workspace: Path) -> None:
@@ -232,7 +237,7 @@ def test_a_check_reports_the_errors_of_a_start_and_changes_nothing(binary: Path,
             ("listener.name.client.plain.sasl.jaas.config=a required", 2, "semicolon"),
             ("cluster.id=other", 1, "belongs to cluster"),
             (f"log.dirs={file}", 1, str(file)),
-            ("ottla.remote.storage.url=s3://user@bucket", 1, "cannot use the bucket"),
+            ("ottla.remote.storage.url=s3://user@bucket", 2, "must not hold credentials"),
         ]:
             assert reason in _refusal(binary, "--config", file, "--override", setting, code=code)
         assert _contents(data) == before and not new.exists()

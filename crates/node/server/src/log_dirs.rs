@@ -1,6 +1,5 @@
 //! Checks several log directories against each other, and finds the node's own files among them.
 
-pub(crate) mod default_dir;
 pub(crate) mod journal;
 mod layout;
 

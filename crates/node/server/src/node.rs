@@ -42,6 +42,7 @@ use crate::{
     access::Role,
     exit::ExitReason,
     http_auth::HttpAuth,
+    implied_listeners,
     listen::{Bound, BoundListeners},
     members,
     peers::Peers,
@@ -179,8 +180,16 @@ impl Node {
             started.ok_or(ExitReason::Stopped)??;
         }
         if let Some(broker_config) = &broker_config {
+            let check = async {
+                preflight.check_controllers(broker_config).await?;
+                // A broker that has no cluster id has never registered.
+                match preflight.cluster_id {
+                    Some(_) => implied_listeners::check_controllers(broker_config).await,
+                    None => Ok(()),
+                }
+            };
             tokio::select! {
-                checked = preflight.check_controllers(broker_config) => checked?,
+                checked = check => checked?,
                 failure = self.failure() => return Err(ExitReason::Fatal(failure)),
                 () = stopping.cancelled() => return Ok(()),
             }

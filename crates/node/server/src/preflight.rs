@@ -23,7 +23,7 @@ use rustix::{
 };
 use tracing::{info, warn};
 
-use crate::{exit::ExitReason, implied_listeners};
+use crate::exit::ExitReason;
 
 /// Why a directory of Kafka's is refused, and what to do.
 pub(crate) const KAFKA_DATA: &str = "holds data of Apache Kafka, whose metadata Ottla cannot read \
@@ -195,8 +195,7 @@ impl Preflight {
         Ok(Some(owner))
     }
 
-    /// Waits until the controllers confirm that the broker belongs to their cluster, and may serve its
-    /// listeners.
+    /// Waits until the controllers confirm that the broker belongs to their cluster.
     pub(crate) async fn check_controllers(&self, config: &BrokerConfig) -> Result<(), ExitReason> {
         let Some(cluster_id) = &self.cluster_id else {
             return Ok(());
@@ -214,8 +213,7 @@ impl Preflight {
             self.supported_levels,
         )
         .await;
-        checked.map_err(|error| rejected(&error))?;
-        implied_listeners::check_controllers(config).await
+        checked.map_err(|error| rejected(&error))
     }
 
     /// Writes the node id to the `meta.properties` of a new controller store, before the store is

@@ -15,6 +15,7 @@ use crate::{
     hostname, image, implied_listeners,
     listen::BoundListeners,
     node::{Node, shutdown_timeout},
+    open_controller,
     preflight::{Locks, Preflight},
     quorum,
     signals::Signals,
@@ -106,7 +107,7 @@ pub(crate) fn load(sources: &Sources) -> Result<Arc<ServerConfig>, ExitReason> {
     for note in &loaded.notes {
         info!("{note}");
     }
-    crate::log_dirs::default_dir::check(&loaded.config)?;
+    crate::default_dir::check(&loaded.config)?;
     crate::log_dirs::locate_node_files(&mut loaded.config)?;
     Ok(Arc::new(loaded.config))
 }
@@ -119,6 +120,7 @@ pub(crate) fn check_directories(
     let preflight = Preflight::check_with(config, locks)?;
     quorum::check(config)?;
     implied_listeners::check_own_store(config)?;
+    open_controller::check(config)?;
     Ok(preflight)
 }
 

@@ -1,7 +1,10 @@
-"""A broker does not stop enforcing ACLs because a line of its configuration is gone (guarantee `access-control`)."""
+"""A node does not stop enforcing ACLs because a line of its configuration is gone (guarantee `access-control`)."""
+
+from pathlib import Path
 
 from harness import http
 from harness.cli import Cli
+from harness.credentials import Credentials, settings
 from harness.ottla import OttlaProcesses, Start
 
 _CLASS = "authorizer.class.name"
@@ -37,4 +40,25 @@ def test_a_broker_gives_up_its_authorizer_only_if_it_is_told_to(start_cluster: S
 
     cluster.define_broker(4, {})
     for _ in range(2):
-        _assert_refused(cluster, 4, "the other brokers have an authorizer")
+        _assert_refused(cluster, 4, "the cluster's brokers have an authorizer")
+
+
+def test_a_dedicated_controller_does_not_start_open_because_its_security_settings_are_gone(
+    start_cluster: Start, binary: Path, workspace: Path
+) -> None:
+    secured = settings(Credentials(binary, workspace).generate(), "SASL_PLAINTEXT") | {_CLASS: _SECURED[_CLASS]}
+    cluster = start_cluster(secured, brokers=1, controllers=1)
+    cluster.stop(101)
+    file = cluster.config_path(101)
+    security = ("listener.", "sasl.", "ssl.", "inter.", "authorizer.", "super.")
+    lines = file.read_text().splitlines(keepends=True)
+    stripped = workspace / "stripped.properties"
+    stripped.write_text("".join(line for line in lines if not line.startswith(security)))
+    cli = Cli(binary, limit_s=20)
+    optional = "--override=ottla.authorizer.optional=true"
+    for command in ("server --config", "server --check --config"):
+        assert "brokers have an authorizer" in cli.run(command, stripped, code=2).err
+        assert "would need no login" in cli.run(command, stripped, optional, code=2).err
+    named = "--override=listener.security.protocol.map=CONTROLLER:PLAINTEXT"
+    cli.run("server --check --config", stripped, optional, named)
+    cluster.restart(101)

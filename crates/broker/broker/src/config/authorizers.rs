@@ -14,7 +14,7 @@ pub(super) const HAS_AUTHORIZER: &str = "ottla.has.authorizer";
 /// Why a broker must not start without an authorizer.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "authorizer.class.name is not set, so this broker would let every client do everything, but {0}. \
+    "authorizer.class.name is not set, so this node would let every client do everything, but {0}. \
      Set it to org.apache.kafka.metadata.authorizer.StandardAuthorizer, or, to stop enforcing ACLs, \
      start once with ottla.authorizer.optional=true"
 )]
@@ -48,7 +48,7 @@ fn evidence(own: Option<bool>, others: &[bool], has_acls: bool) -> Option<&'stat
         Some(true) => Some("it has run with an authorizer"),
         Some(false) => None,
         None if others.contains(&false) => None,
-        None if others.contains(&true) => Some("the other brokers have an authorizer"),
+        None if others.contains(&true) => Some("the cluster's brokers have an authorizer"),
         None => has_acls.then_some("the cluster has ACLs"),
     }
 }

@@ -6,9 +6,9 @@ use std::path::Path;
 use ottla_config::ServerConfig;
 use ottla_controller::{STORE_DIRECTORY, has_store};
 
-use super::resolve;
 use crate::{
     exit::ExitReason,
+    log_dirs::resolve,
     preflight::{KAFKA_DATA, holds_kafka_data, is_writable},
 };
 
@@ -20,11 +20,10 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), ExitReason> {
     let is_set = |key| config.statics().is_configured(key);
     let needs_log_dir = config.roles.broker || !is_set("metadata.log.dir");
     let old = Path::new(OLD);
-    let has_data = old.join("meta.properties").exists() || has_store(&old.join(STORE_DIRECTORY));
     if is_set("log.dirs")
         || is_set("log.dir")
         || !needs_log_dir
-        || !has_data
+        || !has_data(old)
         || !is_writable(old)
         || resolve(old) == resolve(&config.log_dir)
     {
@@ -34,6 +33,12 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), ExitReason> {
     let parent = config.log_dir.parent().unwrap_or(old).display();
     Err(ExitReason::Start(if holds_kafka_data(old) {
         format!("directory {OLD} {KAFKA_DATA}. To start without it, set log.dirs={new}")
+    } else if has_data(&config.log_dir) {
+        format!(
+            "{OLD} and {new} both hold a node's data; nothing was changed. An earlier release starts \
+             empty in the first after the data has moved to the second. Set log.dirs to the \
+             directory that you want"
+        )
     } else {
         format!(
             "{OLD} holds a node's data, but the default log directory is now {new}; nothing was \
@@ -41,4 +46,8 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), ExitReason> {
              data:\n  mkdir -p '{parent}' && mv -T {OLD} '{new}' && chmod -R o= '{new}'"
         )
     }))
+}
+
+fn has_data(dir: &Path) -> bool {
+    dir.join("meta.properties").exists() || has_store(&dir.join(STORE_DIRECTORY))
 }
