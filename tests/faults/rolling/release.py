@@ -1,4 +1,4 @@
-"""Provides the binary of the previous release, which the current build must be able to run beside."""
+"""Provides the binaries of earlier releases, which the current build must be able to follow."""
 
 import os
 import shutil
@@ -9,17 +9,17 @@ import pytest
 
 from harness.local import cache_directory
 
-VERSION = "0.4.0"
-#: The last commit of that release. Earlier ones with its version write other files.
-_COMMIT = "a2ad42d39bd7f7debc53f6f8595af8be321ba471"
+PREVIOUS = "0.5.0"
+#: The last commit of each release. Earlier ones with its version write other files.
+_COMMITS = {"0.4.0": "a2ad42d39bd7f7debc53f6f8595af8be321ba471", "0.5.0": "bf0857c9e4a5642d0d55d12bc4329878b13ba524"}
 _ROOT = Path(__file__).resolve().parents[3]
 
 
-def release_binary(current: Path) -> Path:
+def release_binary(current: Path, version: str = PREVIOUS) -> Path:
     """Returns OTTLA_OLD_BINARY, or else a build of that release, which is cached."""
     if override := os.environ.get("OTTLA_OLD_BINARY"):
         return Path(override).absolute()
-    commit = _release_commit()
+    commit = _release_commit(version)
     if _git("diff", "--quiet", commit, "--", "crates", "proto", "Cargo.lock") is not None:
         return current
     binary = cache_directory() / "releases" / commit / "ottla"
@@ -28,10 +28,10 @@ def release_binary(current: Path) -> Path:
     return binary
 
 
-def _release_commit() -> str:
-    if _git("cat-file", "-e", _COMMIT) is None:
-        pytest.skip(f"!! NO UPGRADE WAS TESTED: needs the git history with version {VERSION}, or OTTLA_OLD_BINARY")
-    return _COMMIT
+def _release_commit(version: str) -> str:
+    if _git("cat-file", "-e", _COMMITS[version]) is None:
+        pytest.skip(f"!! NO UPGRADE WAS TESTED: needs the git history with version {version}, or OTTLA_OLD_BINARY")
+    return _COMMITS[version]
 
 
 def _build(commit: str, binary: Path) -> None:

@@ -100,7 +100,7 @@ def test_clients_see_no_error_during_an_upgrade_a_rollback_and_a_finalization(
 def test_an_idle_log_gets_a_segment_list_after_the_finalization(binary: Path) -> None:
     """Without the list, the start after a crash would read the whole log."""
     prompt = {"log.retention.check.interval.ms": "1000"}
-    with OttlaProcesses(release_binary(binary), brokers=1, extra=prompt) as cluster:
+    with OttlaProcesses(release_binary(binary, "0.4.0"), brokers=1, extra=prompt) as cluster:
         topics.create(cluster.bootstrap, TOPIC, 1, replicas=1)
         written = tagged.write(cluster, TOPIC, "before")
         cluster.stop(1)
@@ -120,7 +120,8 @@ def test_this_build_replays_the_journal_of_a_crashed_node_of_the_release(
     binary: Path, workspace: Path, end: str
 ) -> None:
     disk = SmallDisk(workspace, "disk", 400, "ext4")
-    with OttlaProcesses(release_binary(binary), brokers=1, extra={"log.dirs": str(disk.path / "logs")}) as cluster:
+    old = release_binary(binary, "0.4.0")
+    with OttlaProcesses(old, brokers=1, extra={"log.dirs": str(disk.path / "logs")}) as cluster:
         topics.create(cluster.bootstrap, TOPIC, 1, replicas=1)
         values: list[bytes] = []
 
