@@ -91,6 +91,10 @@ class LocalCluster(Cluster):
     def is_paused(self, node: int) -> bool:
         return self._processes[node].state == "T"
 
+    def has_paused_every_thread(self, node: int) -> bool:
+        """Returns whether a paused node can no longer change its files."""
+        return self._processes[node].is_stopped
+
     def wait_for_exit(self, node: int, limit_s: float) -> int | None:
         """Waits for the node to exit and returns its exit code."""
         code = self._processes[node].wait(limit_s)

@@ -53,6 +53,15 @@ class Process:
         return self._child.wait() if self._child else None
 
     @property
+    def is_stopped(self) -> bool:
+        """Whether every thread has stopped. One that is in a system call completes it first."""
+        states = set()
+        for thread in Path(f"/proc/{self.pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                states.add((thread / "stat").read_text().rpartition(")")[2].split()[0])
+        return states == {"T"}
+
+    @property
     def state(self) -> str:
         """The process state as in `ps`: R (running), S (sleeping), T (stopped)."""
         return self._stat()[0]

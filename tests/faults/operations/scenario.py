@@ -67,7 +67,7 @@ class Scenario:
     def snapshot(self, node: int) -> None:
         """Copies the directory of a running node at one instant, as a volume snapshot does."""
         self.cluster.pause(node)
-        until("the pause", LIMIT_S, lambda: self.cluster.is_paused(node))
+        until("the pause", LIMIT_S, lambda: self.cluster.has_paused_every_thread(node))
         shutil.copytree(self.cluster.data_dir(node), self._copy(node))
         self.cluster.resume(node)
 
