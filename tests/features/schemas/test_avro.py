@@ -60,7 +60,9 @@ def test_a_promotion_is_refused_exactly_if_it_alters_a_value(node: OttlaProcesse
     for writer, reader in [*numbers, ("string", "bytes"), ("bytes", "string")]:
         value = EXTREMES[writer]
         written = io.BytesIO(encode(writer, value))
-        read = fastavro.schemaless_reader(written, writer, reader, handle_unicode_errors="replace")
+        # Bytes and strings have the same encoding. Read as a string, invalid UTF-8 is replaced, as in Java.
+        written_as = "string" if writer == "bytes" else writer
+        read = fastavro.schemaless_reader(written, written_as, reader, handle_unicode_errors="replace")
         # Python has only one floating-point type, so the value is stored in the reader's type to round it.
         stored = encode(reader, read)
         if writer in ("string", "bytes"):

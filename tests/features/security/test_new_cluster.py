@@ -56,7 +56,7 @@ def test_the_documented_procedure_secures_a_new_cluster(
         [password] = re.findall(r"^\w{20,}$", output, re.MULTILINE)
         admin = cluster.cli.with_config(tmp_path / "admin.properties")
         alice = admin.login("alice", password, "SCRAM-SHA-512")
-        admin.run("topic create orders payments -r 3")
+        admin.run("topic create payments -r 3")
 
         written = alice.fill("orders", 3)
         assert sorted(alice.lines("orders", "--group", "billing")) == written

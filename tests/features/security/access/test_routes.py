@@ -131,7 +131,7 @@ class Node(AuthorizedNode):
             "ottla.schema.registry.listener": f"127.0.0.1:{self.ports['registry']}",
             "allow.everyone.if.no.acl.found": str(fallback).lower(),
         }
-        kept = (key for key in values if not (implicit and re.search("controller|roles|authorizer", key)))
+        kept = (key for key in values if not (implicit and re.search("controller|roles|authorizer|super", key)))
         self._config.write_text("".join(f"{key}={values[key]}\n" for key in kept))
 
     def is_serving(self, node: int) -> bool:
