@@ -6,6 +6,7 @@ from bench.clients import steady
 from bench.run import Run
 from bench.workload import Workload
 from bench.workloads import (
+    acks_one,
     balancer,
     churn,
     compaction,
@@ -66,6 +67,7 @@ WORKLOADS = (
     _throughput("throughput/replay-paced", partial(replay, throughput.PACED)),
     _throughput("throughput/replay-background", throughput.background),
     _throughput("throughput/light", light_load.measure),
+    _throughput("throughput/acks-1", acks_one.measure),
     _keyed("java-keyed/12", partial(keyed.measure, 12, "none")),
     _keyed("java-keyed/600", partial(keyed.measure, 600, "none")),
     _keyed("java-keyed/600-zstd", partial(keyed.measure, 600, "zstd")),
