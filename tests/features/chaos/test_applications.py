@@ -34,9 +34,13 @@ def _isolations(language: str) -> str:
 
 
 def _run(
-    binary: Path, directory: Path, scenario: str, command: list[str | Path], code: int, *options: str
+    binary: Path, directory: Path, scenario: str, command: list[str | Path], code: int, *options: str,
+    possible: str | None = None,
 ) -> dict[str, Any]:
-    """Returns the report's clients by name, each with its findings."""
+    """Returns the report's clients by name, each with its findings.
+
+    `possible` is a kind of failure that depends on timing. It changes the exit code to 1 if it is the only failure.
+    """
     (directory / "scenario.txt").write_text(scenario)
     result = subprocess.run(
         [binary, "chaos", "-o=json", "--topic=orders", "--scenario=scenario.txt", "--keep-going", *options, "--",
@@ -44,8 +48,11 @@ def _run(
         cwd=directory, env=os.environ | {"TMPDIR": str(directory)},
         stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False,
     )
-    assert result.returncode == code, result.stdout + result.stderr
+    assert result.stdout, result.stderr
     outcome = json.loads(result.stdout)
+    kinds = {finding["kind"] for finding in outcome["findings"] if finding["severity"] == "failure"}
+    is_only_possible = kinds == {possible} and not outcome["failures"]
+    assert result.returncode == (1 if is_only_possible else code), result.stdout + result.stderr
     for client in outcome["clients"]:
         client["findings"] = [finding for finding in outcome["findings"] if finding["client"] == client["name"]]
     return {client["name"]: client for client in outcome["clients"]}
@@ -72,7 +79,8 @@ def test_a_correct_sample_application_survives_the_faults_that_break_the_buggy_o
     pytest.param("python", marks=pytest.mark.quick), pytest.param("java", marks=pytest.mark.kafka_home),
 ])
 def test_acks_1_loses_nothing_and_gets_a_warning_about_kafka(binary: Path, workspace: Path, language: str) -> None:
-    clients = _run(binary, workspace, _isolations(language), _sample(language, "acks-1"), 0)
+    # Even with retries=0, librdkafka resends what a former leader has refused, and later records may overtake that.
+    clients = _run(binary, workspace, _isolations(language), _sample(language, "acks-1"), 0, possible="reordered")
     warnings = [finding["description"] for finding in clients["checkout"]["findings"]]
     assert any("on Kafka" in warning and "acks=1" in warning for warning in warnings), warnings
 
