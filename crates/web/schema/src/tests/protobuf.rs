@@ -72,6 +72,29 @@ fn an_incompatible_change_in_an_imported_message_is_reported() {
 }
 
 #[test]
+fn a_change_of_values_is_reported_behind_two_imports() {
+    let with = |inner| {
+        parse(
+            Format::Protobuf,
+            "import 'a'; message M { optional A a = 1; }",
+            &[
+                ("b", inner),
+                (
+                    "a",
+                    "import 'b'; message A { map<bool, B> b = 1; optional E e = 2; }",
+                ),
+            ],
+        )
+    };
+    let old = with("message B { optional int64 x = 1; } enum E { PAID = 0; REFUNDED = 1; }");
+    let new = with("message B { optional int32 x = 1; } enum E { REFUNDED = 0; PAID = 1; }");
+    assert_eq!(
+        verdict(&new, &old, Policy::Strict),
+        "VALUE_CHANGED A.e, VALUE_CHANGED B.x"
+    );
+}
+
+#[test]
 fn one_well_known_type_cannot_replace_another() {
     let with = |file: &str, name: &str| {
         proto(&format!(
