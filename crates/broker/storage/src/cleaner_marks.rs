@@ -11,8 +11,8 @@ use ottla_types::{Level, Offset, WallClockMs};
 
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
+use crate::files::names;
 use crate::files::{Files, is_unreadable, read_small_file};
-use crate::names;
 
 /// Three offsets and a timestamp.
 const BODY_BYTES: usize = 4 * 8;

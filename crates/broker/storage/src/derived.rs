@@ -8,6 +8,9 @@
 //! * The epoch checkpoint is written before a snapshot, because recovery only discovers epochs in
 //!   the batches after the snapshot.
 
+pub(crate) mod producer_snapshot;
+pub(crate) mod txn_index;
+
 use std::{
     path::PathBuf,
     sync::{
@@ -21,17 +24,18 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use ottla_format::SEGMENT_LIST;
 use ottla_types::{LogGeneration, Offset};
 
+use self::txn_index::TxnIndexFiles;
 use crate::{
-    cleaner_swap::PendingSwap,
     dir_state::DirState,
     error::DiskError,
-    files::PAGE_BYTES,
-    names, producer_snapshot,
+    files::{PAGE_BYTES, names},
     producers::Producers,
     reader::Shared,
-    segment::Segment,
-    segment_list::{ListedSegment, SegmentList},
-    txn_index::TxnIndexFiles,
+    segment::{
+        Segment,
+        list::{ListedSegment, SegmentList},
+        swap::PendingSwap,
+    },
 };
 
 /// Producer state at an offset, waiting to be encoded and written.

@@ -12,6 +12,8 @@
 //! * Checkpoints use the current log start offset, so a stale value cannot undo an acknowledged
 //!   DeleteRecords (guarantee `monotonic-offsets`).
 
+pub(crate) mod probe;
+
 use std::{
     collections::HashMap,
     io,
@@ -31,8 +33,9 @@ use ottla_types::{Level, LogGeneration, Offset, PartitionIndex};
 use crate::{
     epoch_cache::{EpochCache, EpochEnd},
     error::DiskError,
-    files::{Access, CachedFiles, Files, is_no_space, is_too_many_files, write_bytes_at},
-    meta, names,
+    files::{
+        Access, CachedFiles, Files, is_no_space, is_too_many_files, meta, names, write_bytes_at,
+    },
 };
 
 const EIO: i32 = 5;
@@ -473,7 +476,7 @@ impl DirState {
         if !self.files.allows_threads() {
             return first().and_then(|()| second());
         }
-        let (first, second) = crate::parallel::join(first, second);
+        let (first, second) = crate::files::parallel::join(first, second);
         first.and(second)
     }
 

@@ -11,8 +11,13 @@ use rustix::fs::Advice;
 use uuid::Uuid;
 
 mod cache;
+pub(crate) mod meta;
+pub(crate) mod names;
+pub(crate) mod nonblocking;
 mod os;
+pub(crate) mod parallel;
 mod release;
+pub mod testing;
 mod uncached;
 
 pub(crate) use cache::{CachedFiles, is_removed};

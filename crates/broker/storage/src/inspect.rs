@@ -6,18 +6,20 @@
 
 use ottla_types::Offset;
 
-use crate::names;
+use crate::files::names;
 
 mod segment;
 
 pub use crate::cleaner_marks::CleanerCheckpoint;
+pub use crate::derived::producer_snapshot::{
+    KafkaSnapshot, ProducerEntry, SnapshotError, parse_producers,
+};
+pub use crate::derived::txn_index::{TXN_ENTRY, TxnEntry};
 pub use crate::epoch_cache::{EpochFile, EpochLine};
-pub use crate::index::{OFFSET_ENTRY, OffsetEntry, TIME_ENTRY, TimeEntry};
-pub use crate::meta::{PartitionMetadataError, parse_partition_metadata};
-pub use crate::misplaced::MisplacedBatch;
-pub use crate::producer_snapshot::{KafkaSnapshot, ProducerEntry, SnapshotError, parse_producers};
-pub use crate::scan::{BodyCrc, LocatedBatch};
-pub use crate::txn_index::{TXN_ENTRY, TxnEntry};
+pub use crate::files::meta::{PartitionMetadataError, parse_partition_metadata};
+pub use crate::segment::index::{OFFSET_ENTRY, OffsetEntry, TIME_ENTRY, TimeEntry};
+pub use crate::segment::misplaced::MisplacedBatch;
+pub use crate::segment::scan::{BodyCrc, LocatedBatch};
 pub use segment::{SegmentError, SegmentFile, SegmentScan};
 
 /// The format of a file in a partition directory.

@@ -41,9 +41,9 @@ use ottla_types::{MonotonicMs, Offset, PartitionId};
 
 use crate::config::JournalConfig;
 use crate::dir_state::DirState;
+use crate::dir_state::probe::Probe;
 use crate::error::{DiskError, LogDirError};
 use crate::files::write_bytes_at;
-use crate::probe::Probe;
 
 use block::{Header, NewEntry, Summary};
 pub(crate) use control::is_control_with_files;

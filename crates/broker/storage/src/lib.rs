@@ -27,46 +27,28 @@
 //!
 //! Start with [`LogDir`], then [`Log`]. Tools that only read files use [`inspect`].
 
-mod aborted;
-mod active;
-mod checkpoint;
 mod cleaner;
 mod cleaner_marks;
-mod cleaner_swap;
 mod config;
 mod derived;
 mod dir_state;
 mod epoch_cache;
 mod error;
 mod files;
-mod index;
-mod indexer;
 mod journal;
 mod log;
 mod log_dir;
-mod memory_index;
-mod meta;
-mod misplaced;
-mod names;
-mod nonblocking;
-mod parallel;
-mod probe;
-mod producer_snapshot;
 mod producers;
 mod reader;
-mod scan;
 mod segment;
-mod segment_list;
-mod txn_index;
 
 pub mod inspect;
 // The `testing` module is not behind a Cargo feature, which would compile every dependent crate
 // twice for tests. The linker drops the unused code.
-pub mod testing;
+pub use files::testing;
 #[cfg(test)]
 mod tests;
 
-pub use aborted::AbortedTransaction;
 pub use cleaner::{CleanLimits, CleanPass, CleanPlan, CleanStats, CleanStep, Compactor};
 pub use cleaner_marks::CleanerMarks;
 pub use config::{CompactionConfig, JournalConfig, LogConfig};
@@ -74,6 +56,7 @@ pub use epoch_cache::{EpochCache, EpochEntry};
 pub use error::{
     AppendError, CleanError, DiskError, ForeignFile, LogDirError, LogError, MetaError, ReadError,
 };
+pub use files::nonblocking::without_waiting;
 pub use files::{Access, DiskSpace, Entry, File, Files, IoCounts, Lock, OsFiles, RemovedFile};
 pub use journal::{JournalStats, JournalVolume, JournalVolumeProblem};
 pub use log::{
@@ -85,6 +68,6 @@ pub use log_dir::{
     PartitionDirs, PartitionOffsets, SetAsideError, SetAsideId, SoftDeletedLog, Stray,
     check_formats,
 };
-pub use nonblocking::without_waiting;
+pub use producers::aborted::AbortedTransaction;
 pub use producers::{ActiveProducer, PRODUCER_BYTES, SequenceVerdict};
 pub use reader::{BATCH_BYTES_MAX, Damage, LogReader, LogScrub, LogSlice};

@@ -30,11 +30,10 @@ use ottla_types::{
 
 use crate::{
     config::LogConfig,
-    derived::{DerivedFiles, PendingSnapshot},
+    derived::{DerivedFiles, PendingSnapshot, producer_snapshot},
     dir_state::check_partition_read,
     epoch_cache::{EpochCache, EpochEnd},
     error::{DiskError, LogError},
-    producer_snapshot,
     producers::{ActiveProducer, SequenceVerdict},
     reader::{Damage, LogReader, Shared},
 };

@@ -17,12 +17,13 @@ use uuid::Uuid;
 use ottla_types::{BrokerEpoch, BrokerId, PartitionIndex};
 
 use crate::dir_state::DirState;
+use crate::dir_state::probe::Probe;
 use crate::error::LogDirError;
+use crate::files::meta::{self, MetaProperties};
 use crate::files::{DiskSpace, Files, Lock};
 use crate::journal::{Journal, JournalOwner, JournalVolume};
-use crate::meta::{self, MetaProperties};
-use crate::probe::Probe;
 
+mod checkpoint;
 mod checkpoint_copy;
 mod checkpoints;
 mod copy;

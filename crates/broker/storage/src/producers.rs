@@ -13,6 +13,7 @@
 //! * A producer that is dropped before it expires stays listed in [`Forgotten`] (guarantee
 //!   `idempotent-writes`).
 
+pub(crate) mod aborted;
 mod forgotten;
 mod producer;
 mod transactions;
@@ -26,7 +27,7 @@ use ottla_types::{
     restart_grace_ms,
 };
 
-use crate::aborted::AbortedTransaction;
+use crate::producers::aborted::AbortedTransaction;
 
 pub(crate) use forgotten::{Forgotten, IdRange};
 use producer::NOT_IDLE;

@@ -24,15 +24,16 @@ use ottla_records::BatchHeader;
 use ottla_types::{LogGeneration, Offset};
 
 use crate::{
-    aborted::AbortedIndex,
     cleaner_marks::CleanerCheckpoint,
     dir_state::DirState,
     epoch_cache::EpochCache,
     error::ReadError,
-    files::{File, is_removed, is_unreadable, read_full_at},
-    nonblocking::may_wait,
-    scan::{Corruption, HeaderScan, LocatedBatch, ScanError},
-    segment::Segment,
+    files::{File, is_removed, is_unreadable, nonblocking::may_wait, read_full_at},
+    producers::aborted::AbortedIndex,
+    segment::{
+        Segment,
+        scan::{Corruption, HeaderScan, LocatedBatch, ScanError},
+    },
 };
 use damage::CorruptBatch;
 use slice_check::SliceCheck;

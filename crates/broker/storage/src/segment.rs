@@ -5,15 +5,24 @@
 //!   pair.
 //! * The end never decreases. Truncation replaces the [`Segment`] instead.
 
+pub(crate) mod active;
+pub(crate) mod index;
+pub(crate) mod indexer;
+pub(crate) mod list;
+pub(crate) mod memory_index;
+pub(crate) mod misplaced;
+pub(crate) mod scan;
+pub(crate) mod swap;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ottla_types::Offset;
 
+use self::index::{Indexes, OffsetEntry, TimeEntry};
+use self::misplaced::IndexedFile;
+use self::scan::{Corruption, HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
 use crate::files::File;
-use crate::index::{Indexes, OffsetEntry, TimeEntry};
-use crate::misplaced::IndexedFile;
-use crate::scan::{Corruption, HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
 
 /// The end of a segment, as a file position and an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

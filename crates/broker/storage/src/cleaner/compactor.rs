@@ -6,7 +6,10 @@ use ottla_records::{BatchError, BatchHeader};
 use ottla_types::{Offset, TimeBounds, WallClockMs};
 
 use super::{filter::Filter, key_map::KeyMap, transactions::Transactions};
-use crate::{aborted::AbortedTransaction, config::CompactionConfig, producers::Producers};
+use crate::{
+    config::CompactionConfig,
+    producers::{Producers, aborted::AbortedTransaction},
+};
 
 /// One compaction pass over a remote log. Call [`Compactor::map`] for the batches of the dirty
 /// range, then [`Compactor::finish_map`], and then [`Compactor::filter`] for all batches of the

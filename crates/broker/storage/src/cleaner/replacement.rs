@@ -1,7 +1,7 @@
 //! The segment that the cleaner writes in place of one or more adjacent segments.
 //!
 //! The new segment's files have temporary names and are removed at startup. Renaming the log file
-//! to `.swap` is the commit point: `cleaner_swap.rs` has the steps after it.
+//! to `.swap` is the commit point: `segment/swap.rs` has the steps after it.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,12 +13,12 @@ use ottla_records::{BatchError, BatchHeader};
 use crate::config::SEGMENT_BYTES_MAX;
 use crate::derived::DerivedFiles;
 use crate::error::{CleanError, DiskError};
+use crate::files::names;
 use crate::files::{Access, File, release_gradually, write_bytes_at};
-use crate::index::{IndexFiles, Indexes};
-use crate::indexer::{Indexer, NewEntry};
-use crate::names;
 use crate::reader::Shared;
 use crate::segment::Segment;
+use crate::segment::index::{IndexFiles, Indexes};
+use crate::segment::indexer::{Indexer, NewEntry};
 
 /// The cleaner fsyncs after this many bytes, which limits how long it can delay a produce fsync.
 const SYNC_BYTES: u64 = 256 << 10;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_records::BatchHeader;
 use ottla_types::Offset;
 
-use crate::aborted::AbortedTransaction;
+use crate::producers::aborted::AbortedTransaction;
 
 /// Identifies aborted batches, and commit markers whose transaction still has records.
 #[derive(Debug, Default)]

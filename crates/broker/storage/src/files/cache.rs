@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::{Access, DiskSpace, Entry, File, Files, IoCounts, Lock};
-use crate::nonblocking::may_wait;
+use crate::files::nonblocking::may_wait;
 
 mod handle;
 mod paths;

@@ -16,8 +16,8 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{Resource, getrlimit};
 
 use super::{Access, DiskSpace, Entry, File, Files, Lock, PAGE_BYTES, uncached::Uncached};
-use crate::meta::META;
-use crate::nonblocking::may_wait;
+use crate::files::meta::META;
+use crate::files::nonblocking::may_wait;
 
 // The types of file systems, as in statfs(2).
 const EXT4: i128 = 0xef53;

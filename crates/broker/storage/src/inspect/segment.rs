@@ -6,9 +6,9 @@ use ottla_records::{BATCH_OVERHEAD, BatchError};
 use ottla_types::Offset;
 
 use crate::files::{OsFile, read_full_at};
-use crate::index::increasing_offsets;
-use crate::misplaced::{IndexedFile, MisplacedBatch};
-use crate::scan::{
+use crate::segment::index::increasing_offsets;
+use crate::segment::misplaced::{IndexedFile, MisplacedBatch};
+use crate::segment::scan::{
     BodyCrc, Corruption, HeaderScan, LOOKUP_CHUNK, LocatedBatch, ScanError, read_body,
 };
 

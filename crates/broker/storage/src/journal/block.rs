@@ -280,11 +280,11 @@ mod tests {
     use ottla_types::Level;
 
     use super::*;
+    use crate::files::testing::MemFiles;
     use crate::files::{Access, Files};
-    use crate::index::{Indexes, MemoryIndexes};
     use crate::journal::{JournalTicket, JournaledSegment};
+    use crate::segment::index::{Indexes, MemoryIndexes};
     use crate::segment::{Segment, SegmentEnd};
-    use crate::testing::MemFiles;
 
     #[test]
     fn golden_block() {

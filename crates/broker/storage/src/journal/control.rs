@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use crate::dir_state::DirState;
 use crate::error::DiskError;
+use crate::files::names::JOURNAL_PREFIX;
 use crate::files::{Access, Entry};
-use crate::names::JOURNAL_PREFIX;
 
 const CONTROL_PREFIX: &str = "ottla-journal-control.";
 const ON_VOLUME_SUFFIX: &str = ".volume";

@@ -22,7 +22,7 @@ use super::previous::StoredLog;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::DiskError;
 use crate::files::read_small_file;
-use crate::{meta, names};
+use crate::files::{meta, names};
 
 const ENTRIES: &str = "ottla-journal-entries";
 const FILE_BYTES_MAX: usize = u32::MAX as usize;

@@ -23,8 +23,8 @@ use super::control;
 use super::previous::{FileContents, read_file};
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::DiskError;
+use crate::files::names;
 use crate::files::{Access, Entry};
-use crate::names;
 
 /// The journals in the old format, by id.
 #[derive(Debug, Default)]

@@ -21,8 +21,8 @@ use super::{
 use crate::config::JournalConfig;
 use crate::dir_state::DirState;
 use crate::error::DiskError;
+use crate::files::parallel;
 use crate::files::{Access, File, write_bytes_at};
-use crate::parallel;
 
 /// A journal in the log directory grows while it has fewer free files than this. One on its own volume
 /// gets all its files at once, so that writing their zeros does not compete with a later load.

@@ -19,7 +19,7 @@ use super::previous::{Previous, StoredLog};
 use super::{Journal, Phase, kept, replay};
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::DiskError;
-use crate::names;
+use crate::files::names;
 
 /// What earlier processes have left for this one to replay.
 #[derive(Debug)]

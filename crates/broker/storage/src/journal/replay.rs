@@ -17,10 +17,12 @@ use super::block::StoredBatches;
 use crate::cleaner_marks::CleanerCheckpoint;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::DiskError;
+use crate::files::names;
 use crate::files::{Access, Entry, File, is_unreadable, read_until_error, write_bytes_at};
-use crate::index::StoredEntries;
-use crate::names;
-use crate::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError, check_body};
+use crate::segment::index::StoredEntries;
+use crate::segment::scan::{
+    HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError, check_body,
+};
 
 /// Adjacent entries are compared and written together, up to about this size.
 const CHUNK_BYTES: usize = 1 << 20;

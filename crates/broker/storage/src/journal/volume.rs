@@ -16,8 +16,8 @@ use ottla_types::TopicId;
 use super::control::{self, Control, FileName, Location};
 use crate::dir_state::DirState;
 use crate::error::{DiskError, LogDirError};
+use crate::files::meta;
 use crate::files::{Entry, Files, Lock};
-use crate::meta;
 
 /// An open journal volume. It is locked against other processes until it is dropped.
 #[derive(Debug)]

@@ -17,8 +17,8 @@ use ottla_types::{Offset, PartitionIndex};
 
 use crate::dir_state::DirState;
 use crate::error::DiskError;
+use crate::files::names;
 use crate::files::{Access, Entry, is_no_space};
-use crate::names;
 
 /// The empty file whose name records a partition's index and the base offset of its active segment.
 #[derive(Debug)]

@@ -15,9 +15,9 @@ use ottla_types::{LeaderEpoch, Offset, WallClockMs};
 
 use super::Log;
 use super::prepare::{PreparedBatch, prepare_as_follower, prepare_as_leader};
-use crate::active::Pending;
 use crate::error::{AppendError, DiskError, LogError};
 use crate::producers::Producers;
+use crate::segment::active::Pending;
 
 /// One batch after its append, with the offsets that it has in the log.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use super::partition_dir::PartitionDir;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::DiskError;
 use crate::files::Access;
-use crate::names;
+use crate::files::names;
 
 /// Renames a segment to `.damaged`.
 pub(super) fn quarantine(dir: &PartitionDir, base_offset: Offset) -> Result<(), DiskError> {

@@ -13,9 +13,9 @@ use crate::derived::PendingEpochs;
 use crate::dir_state::check_partition_read;
 use crate::epoch_cache::{EpochCache, EpochEnd};
 use crate::error::{DiskError, LogError};
+use crate::files::names;
 use crate::files::{is_unreadable, read_small_file};
-use crate::names;
-use crate::segment_list::SegmentList;
+use crate::segment::list::SegmentList;
 
 /// Maximum size of `leader-epoch-checkpoint`. A larger file is treated as corrupt.
 const EPOCHS_BYTES_MAX: usize = 64 << 20;

@@ -19,11 +19,9 @@ use crate::{
     derived::{DerivedFiles, PendingEpochs, PendingSnapshot},
     dir_state::DirState,
     error::{DiskError, LogError},
-    files::File,
-    names,
+    files::{File, names},
     reader::Shared,
-    segment::Segment,
-    segment_list::ListedSegment,
+    segment::{Segment, list::ListedSegment},
 };
 
 /// The fsyncs needed to make all earlier appends durable.

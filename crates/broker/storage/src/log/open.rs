@@ -38,18 +38,16 @@ use super::{
     start_file::LogStart,
 };
 use crate::{
-    aborted::AbortedIndex,
-    active::ActiveSegment,
     cleaner_marks::{CleanerCheckpoint, CleanerMarks},
     derived::DerivedFiles,
     dir_state::{Submitted, check_partition_read},
     epoch_cache::EpochEnd,
     error::LogError,
-    files::{Entry, read_small_file},
+    files::{Entry, names, read_small_file},
     journal::Replayed,
-    names,
+    producers::aborted::AbortedIndex,
     reader::{LogReader, Shared, Snapshot},
-    segment_list::SegmentList,
+    segment::{active::ActiveSegment, list::SegmentList},
 };
 
 /// What opening a log found on disk, and what it had to repair.

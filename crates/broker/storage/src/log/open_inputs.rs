@@ -13,7 +13,7 @@ use crate::config::LogConfig;
 use crate::dir_state::DirState;
 use crate::epoch_cache::EpochEnd;
 use crate::journal::Journal;
-use crate::segment_list::SegmentList;
+use crate::segment::list::SegmentList;
 
 /// The checkpointed offsets of one log.
 #[derive(Clone, Copy, Debug, Default)]

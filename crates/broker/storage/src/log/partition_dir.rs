@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use ottla_types::{Offset, WallClockMs};
 
-use crate::active::ActiveSegment;
 use crate::dir_state::DirState;
 use crate::error::DiskError;
-use crate::names;
+use crate::files::names;
 use crate::segment::Segment;
+use crate::segment::active::ActiveSegment;
 
 /// A segment's file suffixes in deletion order. `.log` is first, because startup removes orphaned
 /// indexes.

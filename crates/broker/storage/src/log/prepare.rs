@@ -10,9 +10,9 @@ use ottla_records::{
 use ottla_types::{LeaderEpoch, Offset, WallClockMs};
 
 use super::view::LogView;
-use crate::active::ActiveSegment;
 use crate::config::LogConfig;
 use crate::error::AppendError;
+use crate::segment::active::ActiveSegment;
 
 /// A batch with assigned offsets that is ready to be written.
 pub(super) struct PreparedBatch {

@@ -16,14 +16,14 @@ use ottla_types::{LeaderEpoch, MonotonicMs, Offset, TimeBounds};
 use super::partition_dir::PartitionDir;
 use super::segments::Segments;
 use super::unsaved::UnsavedProducers;
-use crate::aborted::AbortedTransaction;
+use crate::derived::producer_snapshot;
+use crate::derived::txn_index::Manifest;
 use crate::derived::{DerivedFiles, PendingSnapshot};
 use crate::epoch_cache::EpochCache;
 use crate::error::DiskError;
-use crate::names;
-use crate::producer_snapshot;
+use crate::files::names;
+use crate::producers::aborted::AbortedTransaction;
 use crate::producers::{ActiveProducer, Producers, SequenceVerdict};
-use crate::txn_index::Manifest;
 
 /// Maximum number of producer snapshots waiting to be written. The oldest is dropped first.
 const PENDING_SNAPSHOTS_MAX: usize = 4;

@@ -8,19 +8,19 @@ use ottla_types::Offset;
 use super::epochs::LeaderEpochs;
 use super::producer_state::ProducerState;
 use super::view::LogView;
-use crate::aborted::AbortedTransaction;
 use crate::derived::DerivedFiles;
+use crate::derived::producer_snapshot;
+use crate::derived::txn_index::Manifest;
 use crate::dir_state::check_partition_read;
 use crate::epoch_cache::EpochEnd;
 use crate::error::{DiskError, LogError};
+use crate::files::names;
 use crate::files::read_small_file;
-use crate::names;
-use crate::producer_snapshot;
 use crate::producers::Producers;
-use crate::scan::{LocatedBatch, ScanError, read_batch};
+use crate::producers::aborted::AbortedTransaction;
 use crate::segment::Segment;
-use crate::segment_list::SegmentList;
-use crate::txn_index::Manifest;
+use crate::segment::list::SegmentList;
+use crate::segment::scan::{LocatedBatch, ScanError, read_batch};
 
 /// Size limit for reading a control batch. A real one takes fewer than 100 bytes.
 const CONTROL_BYTES_MAX: usize = 64 * 1024;

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use ottla_types::Offset;
 
 use super::open_inputs::{Listing, OpenLog};
-use crate::active::{ActiveSegment, FoundSegment};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
+use crate::files::names;
 use crate::files::{Access, File, read_full_at, write_bytes_at};
-use crate::index::{IndexFiles, Indexes, OFFSET_ENTRY, StoredEntries, TIME_ENTRY};
-use crate::names;
-use crate::scan::{SCAN_CHUNK, ScanError};
+use crate::segment::active::{ActiveSegment, FoundSegment};
+use crate::segment::index::{IndexFiles, Indexes, OFFSET_ENTRY, StoredEntries, TIME_ENTRY};
+use crate::segment::list::SegmentList;
+use crate::segment::scan::{SCAN_CHUNK, ScanError};
 use crate::segment::{Segment, SegmentEnd};
-use crate::segment_list::SegmentList;
 
 pub(super) use continuity::BadHeader;
 pub(super) use swap::finish_swap;

@@ -7,8 +7,8 @@ use ottla_types::Offset;
 use super::partition_dir::PartitionDir;
 use crate::dir_state::DirState;
 use crate::error::DiskError;
+use crate::files::names;
 use crate::files::read_small_file;
-use crate::names;
 
 /// The state of one partition's `recovery-floor` file.
 #[derive(Debug)]

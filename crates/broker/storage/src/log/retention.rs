@@ -15,8 +15,8 @@ use super::view::LogView;
 use crate::derived::DerivedFiles;
 use crate::dir_state::DirState;
 use crate::error::{DiskError, LogError};
+use crate::files::names;
 use crate::files::{Access, File, RemovedFile};
-use crate::names;
 use crate::segment::Segment;
 
 /// The time and size limits of a log's retention. `None` means no limit.

@@ -14,14 +14,16 @@ use ottla_types::{LogGeneration, Offset, WallClockMs};
 
 use super::{active_file::ActiveFile, damage::quarantine, partition_dir::PartitionDir};
 use crate::{
-    active::{ActiveSegment, FoundSegment, Pending},
     config::LogConfig,
     error::DiskError,
-    index::StoredEntries,
-    names,
+    files::names,
     reader::Snapshot,
-    scan::ScanError,
-    segment::Segment,
+    segment::{
+        Segment,
+        active::{ActiveSegment, FoundSegment, Pending},
+        index::StoredEntries,
+        scan::ScanError,
+    },
 };
 
 /// While this many sealed segments wait for their fsync, a segment rolls only when it is full. A

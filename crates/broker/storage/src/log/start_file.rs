@@ -16,8 +16,8 @@ use ottla_types::Offset;
 use super::partition_dir::PartitionDir;
 use crate::dir_state::LiveOffsets;
 use crate::error::DiskError;
+use crate::files::names;
 use crate::files::{Access, is_no_space};
-use crate::names;
 use crate::reader::Shared;
 
 /// A log's start offset, and the file that records it.

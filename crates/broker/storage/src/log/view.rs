@@ -10,8 +10,8 @@ use super::segments::Segments;
 use crate::cleaner_marks::CleanerMarks;
 use crate::error::LogError;
 use crate::reader::{LogReader, Shared};
-use crate::scan::{HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError};
 use crate::segment::Segment;
+use crate::segment::scan::{HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError};
 
 /// Read access to a log as its writer knows it, which may be ahead of what a [`LogReader`] sees.
 #[derive(Clone, Copy)]

@@ -14,8 +14,8 @@ use ottla_format::CHECKPOINT;
 use ottla_types::{LeaderEpoch, Offset, PartitionIndex};
 
 use super::Key;
-use crate::checkpoint::Offsets;
 use crate::epoch_cache::EpochEnd;
+use crate::log_dir::checkpoint::Offsets;
 
 pub(super) const FILE: &str = "ottla-checkpoint";
 

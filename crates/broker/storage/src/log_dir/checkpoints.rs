@@ -18,12 +18,12 @@ use ottla_format::CHECKPOINT;
 use ottla_types::{Level, Offset, PartitionId, PartitionIndex, StrayKind, TopicId};
 
 use super::{Key, LogDir, checkpoint_copy, page_logs};
-use crate::checkpoint::{self, Offsets};
 use crate::dir_state::{ClampedOffsets, DirState, Submitted};
 use crate::epoch_cache::EpochEnd;
 use crate::error::{DiskError, LogDirError};
+use crate::files::names;
 use crate::files::read_small_file;
-use crate::names;
+use crate::log_dir::checkpoint::{self, Offsets};
 
 const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";

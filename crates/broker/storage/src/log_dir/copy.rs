@@ -20,8 +20,7 @@ use ottla_types::{LogGeneration, Offset};
 use crate::{
     dir_state::{DirState, check_partition_read},
     error::DiskError,
-    files::{Access, Entry, File, read_full_at, write_bytes_at},
-    names,
+    files::{Access, Entry, File, names, read_full_at, write_bytes_at},
     reader::{LogReader, Shared, Snapshot},
     segment::Segment,
 };

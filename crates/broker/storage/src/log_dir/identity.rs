@@ -18,8 +18,8 @@ use uuid::Uuid;
 use super::{LogDir, SMALL_BYTES_MAX};
 use crate::dir_state::DirState;
 use crate::error::{DiskError, LogDirError};
+use crate::files::meta::{self, MetaProperties};
 use crate::files::read_small_file;
-use crate::meta::{self, MetaProperties};
 
 impl LogDir {
     /// Takes the directory offline if it was moved, emptied or unmounted. Open files would keep

@@ -15,7 +15,7 @@ use ottla_types::{Level, Levels};
 use super::LogDir;
 use crate::error::{DiskError, ForeignFile};
 use crate::files::{Access, Entry, Files, read_full_at};
-use crate::{names, parallel};
+use crate::files::{names, parallel};
 
 /// The prefix of both the name and the content of Ottla's own files in development builds before
 /// 0.2.0.

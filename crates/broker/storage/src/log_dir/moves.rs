@@ -17,9 +17,9 @@ use super::LogDir;
 use super::copy::{LogCopy, list};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogDirError, LogError};
+use crate::files::names;
 use crate::files::{Access, Entry};
 use crate::log::Log;
-use crate::names;
 
 /// The marker file in the source directory during the final switch. Opening the log removes it,
 /// like every temporary file.

@@ -10,9 +10,9 @@ use uuid::Uuid;
 use super::SMALL_BYTES_MAX;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::{DiskError, LogDirError};
+use crate::files::meta::{self, MetaProperties};
+use crate::files::names;
 use crate::files::{Files, read_small_file};
-use crate::meta::{self, MetaProperties};
-use crate::names;
 
 /// The identity stored in a directory's `meta.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,11 +18,11 @@ use super::{Disposal, LogDir, SMALL_BYTES_MAX};
 use crate::config::LogConfig;
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogDirError, LogError};
+use crate::files::meta;
+use crate::files::names;
+use crate::files::parallel;
 use crate::files::{Access, Entry, read_small_file};
 use crate::log::{Checkpointed, Log, OpenLog, Recovery};
-use crate::meta;
-use crate::names;
-use crate::parallel;
 
 /// The partition directories of a log directory.
 #[derive(Debug, Default)]

@@ -51,7 +51,7 @@ mod tests {
     use ottla_types::BrokerId;
 
     use super::*;
-    use crate::testing::{Faults, MemFiles};
+    use crate::files::testing::{Faults, MemFiles};
 
     #[test]
     fn a_power_loss_leaves_either_the_previous_or_the_new_broker_epoch() {

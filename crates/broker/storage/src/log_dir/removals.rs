@@ -11,7 +11,7 @@ use ottla_types::{LeaderEpoch, Offset, PartitionIndex};
 
 use super::LogDir;
 use crate::error::DiskError;
-use crate::names;
+use crate::files::names;
 
 /// Marker file in the directory of a partition that was removed from this broker and came back.
 pub(super) const READDED: &str = "ottla-readded";

@@ -16,9 +16,9 @@ use super::set_aside::{SetAsideDir, SetAsideId};
 use super::tails::{LogTail, SetAsideError};
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
+use crate::files::names;
 use crate::files::{Access, File, read_zeroing_bad_pages, write_bytes_at};
-use crate::names;
-use crate::scan::SCAN_CHUNK;
+use crate::segment::scan::SCAN_CHUNK;
 
 mod search;
 

@@ -41,7 +41,7 @@ mod tests {
     use ottla_types::BrokerId;
 
     use super::*;
-    use crate::testing::MemFiles;
+    use crate::files::testing::MemFiles;
 
     #[test]
     fn the_history_is_written_from_its_level_on_and_survives_a_power_loss() {

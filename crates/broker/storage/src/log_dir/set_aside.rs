@@ -28,7 +28,7 @@ use super::reservations::Reservation;
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Entry;
-use crate::{meta, names};
+use crate::files::{meta, names};
 
 mod label;
 mod soft_deleted;

@@ -20,9 +20,9 @@ use crate::cleaner_marks::{CleanerCheckpoint, CleanerMarks};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, ReadError};
 use crate::files::{Access, write_bytes_at};
+use crate::files::{meta, names};
 use crate::log::Log;
 use crate::reader::LogReader;
-use crate::{meta, names};
 
 const READ_BYTES: usize = 1 << 20;
 const SEGMENT_BYTES: u64 = 1 << 30;

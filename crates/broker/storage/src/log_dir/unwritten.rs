@@ -23,11 +23,12 @@ use super::{Key, LogDir, SMALL_BYTES_MAX, removals::READDED, reservations::Reser
 use crate::{
     dir_state::check_partition_read,
     error::{DiskError, LogError},
-    files::{Access, File, read_small_file, write_bytes_at},
-    index::{Indexes, MemoryIndexes},
-    meta, names,
+    files::{Access, File, meta, names, read_small_file, write_bytes_at},
     reader::{LogReader, Shared, Snapshot},
-    segment::{Segment, SegmentEnd},
+    segment::{
+        Segment, SegmentEnd,
+        index::{Indexes, MemoryIndexes},
+    },
 };
 
 /// From this many new partition directories on, one sync of the whole file system replaces their

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ottla_types::{Offset, ProducerId};
 
-use crate::aborted::AbortedTransaction;
+use crate::producers::aborted::AbortedTransaction;
 
 /// Maximum number of completed transactions that are tracked separately. Recovery can replay any
 /// number of them before it knows the high watermark.

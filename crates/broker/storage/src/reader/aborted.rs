@@ -5,8 +5,8 @@ use std::ops::Range;
 use ottla_types::Offset;
 
 use super::LogReader;
-use crate::aborted::AbortedTransaction;
 use crate::error::ReadError;
+use crate::producers::aborted::AbortedTransaction;
 
 impl LogReader {
     /// Returns a number that changes whenever the log is truncated or forgets an aborted

@@ -9,7 +9,10 @@ use std::{
 use ottla_types::{LogGeneration, Offset};
 
 use super::{LogReader, Snapshot};
-use crate::{names, scan::Corruption, segment::Segment};
+use crate::{
+    files::names,
+    segment::{Segment, scan::Corruption},
+};
 
 /// Where a log is known to be corrupt or to lack a segment (guarantee `corruption-detected`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use ottla_types::Offset;
 use super::{LogReader, Shared};
 use crate::cleaner_marks::{CleanerCheckpoint, CleanerMarks};
 use crate::error::DiskError;
-use crate::names;
-use crate::segment_list::SegmentList;
+use crate::files::names;
+use crate::segment::list::SegmentList;
 
 impl LogReader {
     /// Returns how far the log is compacted. The `purged` and `touched` offsets account for every

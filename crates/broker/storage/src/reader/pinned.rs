@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicI64;
 use arc_swap::ArcSwap;
 
 use super::{LogReader, Shared};
-use crate::aborted::AbortedIndex;
+use crate::producers::aborted::AbortedIndex;
 
 impl LogReader {
     /// Returns a reader that keeps the current segments, log start offset and compaction marks,

@@ -13,8 +13,8 @@ use super::slice_check::BatchCheck;
 use super::{AttemptError, Damage, LogReader, LogSlice, SliceCheck, Snapshot};
 use crate::error::ReadError;
 use crate::files::{File, is_removed, is_unreadable, read_full_at};
-use crate::scan::{HeaderScan, LOOKUP_CHUNK};
 use crate::segment::Segment;
+use crate::segment::scan::{HeaderScan, LOOKUP_CHUNK};
 
 /// Read size for verifying a slice, small enough to stay in the CPU cache.
 const CHECK_CHUNK: usize = 64 << 10;

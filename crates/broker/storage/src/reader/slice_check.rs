@@ -10,9 +10,9 @@ use ottla_records::{BadBatch, StreamCheck};
 use ottla_types::Offset;
 
 use super::{AttemptError, CorruptBatch, LogReader, LogSlice, Shared, Snapshot};
-use crate::index::OffsetEntry;
-use crate::scan::{Corruption, ScanError};
 use crate::segment::Segment;
+use crate::segment::index::OffsetEntry;
+use crate::segment::scan::{Corruption, ScanError};
 
 /// Checks consecutive bytes of a segment. Positions count from the first of them.
 #[derive(Debug)]

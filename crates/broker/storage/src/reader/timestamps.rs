@@ -13,8 +13,10 @@ use ottla_types::{LeaderEpoch, Offset};
 use super::{AttemptError, BATCH_BYTES_MAX, LogReader, Snapshot};
 use crate::epoch_cache::EpochCache;
 use crate::error::ReadError;
-use crate::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError, read_batch};
 use crate::segment::Segment;
+use crate::segment::scan::{
+    HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError, read_batch,
+};
 
 /// Decompression limit per batch in a timestamp lookup. Lookups run concurrently, and a small batch
 /// can expand to hundreds of megabytes (guarantee `bounded-resources`).

@@ -12,7 +12,7 @@ use super::journal::paths_with;
 use super::support::{
     NOW, TOPIC, TestLog, batch_at, config, epoch, id, idempotent, offset, root, segment_path,
 };
-use crate::testing::{FailedReads, Faults, FileDamage, MemFiles};
+use crate::files::testing::{FailedReads, Faults, FileDamage, MemFiles};
 use crate::{Log, LogConfig, LogDir, ReadError, Recovery};
 
 const BATCHES: i32 = 40;
@@ -237,7 +237,7 @@ fn the_segment_list_is_not_written_for_each_of_many_tiny_segments() {
         segment_bytes: 100,
         ..config()
     });
-    let list = rig.partition_dir().join(crate::names::SEGMENT_LIST);
+    let list = rig.partition_dir().join(crate::files::names::SEGMENT_LIST);
     let mut sizes = std::collections::BTreeSet::new();
     for _ in 0..1_000 {
         rig.append("one for each segment", 1);

@@ -7,7 +7,7 @@ use ottla_types::{MonotonicMs, WallClockMs};
 use super::support::{
     NOW, TestLog, batch, batch_at, config, epoch, id, idempotent, idempotent_at, offset,
 };
-use crate::testing::Faults;
+use crate::files::testing::Faults;
 use crate::{AppendError, LogConfig, SequenceVerdict};
 
 #[test]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_types::{BrokerEpoch, WallClockMs};
 
 use super::support::*;
-use crate::testing::{Faults, MemFiles};
+use crate::files::testing::{Faults, MemFiles};
 use crate::{LogConfig, ReadError};
 
 const CHECKPOINTS: [&str; 3] = [

@@ -1,7 +1,7 @@
 //! Tests that corruption is detected and distinguished from the loss of an unsynced tail.
 
 use super::support::{NOW, TestLog, config, fill, offset, segment_path};
-use crate::testing::{FailedReads, Faults};
+use crate::files::testing::{FailedReads, Faults};
 use crate::{LogConfig, PartitionOffsets, ReadError};
 
 #[test]

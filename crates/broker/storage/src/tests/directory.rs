@@ -7,8 +7,8 @@ use uuid::Uuid;
 
 use super::support::{NOW, TOPIC, TestLog, config, fill, id, offset, read_all, root, segment_path};
 use crate::Disposal::Delete;
+use crate::files::testing::{Faults, MemFiles};
 use crate::files::{Access, Files};
-use crate::testing::{Faults, MemFiles};
 use crate::{LogConfig, LogDir, LogDirError, LogError, OpenedDir, PartitionOffsets};
 
 fn open(files: &MemFiles) -> Result<(LogDir, OpenedDir), LogDirError> {
@@ -137,7 +137,7 @@ fn deleting_a_half_created_log_spares_a_new_log_of_the_same_name() {
     let rejected = dir.open_log(TOPIC, other(8), config(), NOW);
     assert!(matches!(rejected, Err(LogError::TopicIdMismatch { .. })));
     assert!(dir.dispose(TOPIC, other(8), Delete).unwrap());
-    let owner = segment.with_file_name(crate::names::PARTITION_METADATA);
+    let owner = segment.with_file_name(crate::files::names::PARTITION_METADATA);
     assert!(
         files.content(&owner).is_some(),
         "another topic id must not delete it"

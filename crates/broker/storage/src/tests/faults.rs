@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::support::{
     NOW, TOPIC, TestLog, batch, config, epoch, fill, id, idempotent, offset, segment_path,
 };
-use crate::testing::{FailedReads, Faults};
+use crate::files::testing::{FailedReads, Faults};
 use crate::{AppendError, LogConfig, LogError};
 
 #[test]

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::support::{NOW, TestLog, config, fill, offset, segment_path};
+use crate::files::testing::{Faults, MemFiles};
 use crate::files::{CachedFiles, is_removed, write_bytes_at};
-use crate::index::{IndexFiles, Indexes, OffsetEntry};
-use crate::testing::{Faults, MemFiles};
-use crate::{Access, File, Files, ReadError, names, without_waiting};
+use crate::segment::index::{IndexFiles, Indexes, OffsetEntry};
+use crate::{Access, File, Files, ReadError, files::names, without_waiting};
 
 fn one_descriptor() -> Faults {
     Faults {

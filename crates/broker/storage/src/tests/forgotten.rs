@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::support::{NOW, TestLog, config, epoch, idempotent, offset};
 use crate::LogConfig;
 use crate::SequenceVerdict::{self, Duplicate, Forgotten, New};
-use crate::testing::Faults;
+use crate::files::testing::Faults;
 
 fn send(rig: &mut TestLog, id: i64, producer_epoch: i16, sequence: i32) {
     let batch = idempotent(id, producer_epoch, sequence, 1);

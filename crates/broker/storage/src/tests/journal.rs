@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex};
 
 use super::support::{JOURNAL, NOW, TOPIC, TestLog, batch, config, epoch, id, offset, root};
-use crate::testing::{Faults, MemFiles};
+use crate::files::testing::{Faults, MemFiles};
 use crate::{CleanLimits, CleanStep, CompactionConfig, Disposal, Files as _, LogConfig, LogDir};
 
 const SECRET: &str = "secret";

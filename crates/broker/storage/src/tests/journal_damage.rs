@@ -11,7 +11,7 @@ use super::journal::{append_flushed, journaled, paths_with};
 use super::support::{
     JOURNAL, NOW, TOPIC, TestLog, batch, epoch, id, offset, read_all, root, segment_path,
 };
-use crate::testing::{Faults, FileDamage, JournalBlock, MemFiles, journal_blocks};
+use crate::files::testing::{Faults, FileDamage, JournalBlock, MemFiles, journal_blocks};
 use crate::{Access, Files as _, Log, LogConfig, LogDir};
 
 /// Returns the journal's blocks with their files, oldest first.

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::support::{NOW, TestLog, batch, config, epoch, idempotent, offset};
 use crate::LogConfig;
-use crate::testing::Faults;
+use crate::files::testing::Faults;
 
 #[derive(Clone, Debug)]
 enum Step {

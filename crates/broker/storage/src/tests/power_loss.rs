@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ottla_types::{BrokerId, Offset, WallClockMs};
 
 use super::support::*;
-use crate::testing::{Faults, MemFiles};
+use crate::files::testing::{Faults, MemFiles};
 use crate::{LogDir, LogError};
 
 /// How many random subsets of the unsynced changes are tried after each call.

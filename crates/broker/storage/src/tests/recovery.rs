@@ -36,7 +36,7 @@ fn clean_shutdown_marker_applies_to_one_restart_only() {
     assert!(
         !files
             .iter()
-            .any(|path| path.ends_with(crate::meta::CLEAN_SHUTDOWN))
+            .any(|path| path.ends_with(crate::files::meta::CLEAN_SHUTDOWN))
     );
 }
 
@@ -249,7 +249,7 @@ fn well_formed_but_wrong_epoch_checkpoint_is_rebuilt() {
         "0\n5\n0 0\n1 16\n2 32\n3 48\n5 64\n",
         "0\n4\n0 0\n1 16\n3 48\n4 64\n",
     ] {
-        let path = rig.partition_dir().join(crate::names::EPOCHS);
+        let path = rig.partition_dir().join(crate::files::names::EPOCHS);
         if rig.files.content(&path).is_none() {
             rig = rig.restart();
         }

@@ -10,7 +10,7 @@ use super::damage::{flip, scrub};
 use super::support::{
     NOW, TOPIC, TestLog, batch_at, config, epoch, fill, id, idempotent, offset, segment_path,
 };
-use crate::testing::Faults;
+use crate::files::testing::Faults;
 use crate::{LogConfig, LogDir, OsFiles};
 
 /// Returns a log of `count` batches with timestamps one second apart.
@@ -188,7 +188,7 @@ fn interrupted_deletion_leaves_no_gap() {
             );
             rig.flush();
             rig.checkpoint();
-            let faults = crate::testing::Faults {
+            let faults = crate::files::testing::Faults {
                 calls_left: Some(calls),
                 ..Default::default()
             };

@@ -10,8 +10,8 @@ use super::damage::scrub;
 use super::support::{
     NOW, TestLog, batch, config, epoch, fill, id, offset, read_all, segment_path,
 };
+use crate::files::testing::Faults;
 use crate::files::write_bytes_at;
-use crate::testing::Faults;
 use crate::{Access, CompactionConfig, Files, LogConfig, LogTail, SetAsideError};
 
 /// Positions in a batch: its base offset, length, magic byte and first record.

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::support::{
     NOW, TOPIC, TestLog, config, epoch, fill, id, idempotent, offset, read_all, root, segment_path,
 };
-use crate::testing::{Faults, MemFiles};
+use crate::files::testing::{Faults, MemFiles};
 use crate::{Disposal, FinalState, LogDir, LogTail, SequenceVerdict, SetAsideId, Stray};
 
 fn open(files: &MemFiles) -> LogDir {

@@ -11,7 +11,7 @@ use ottla_types::{
 };
 use uuid::Uuid;
 
-use crate::testing::MemFiles;
+use crate::files::testing::MemFiles;
 use crate::{Appended, Log, LogConfig, LogDir, PartitionOffsets, ReadError, Recovery};
 
 pub(super) const NOW: WallClockMs = WallClockMs(1_700_000_000_000);
@@ -270,7 +270,7 @@ pub(super) fn read_all(log: &Log) -> Result<Vec<Bytes>, ReadError> {
 }
 
 pub(super) fn segment_path(dir: &Path, base: i64, suffix: &str) -> PathBuf {
-    dir.join(crate::names::segment_file(offset(base), suffix))
+    dir.join(crate::files::names::segment_file(offset(base), suffix))
 }
 
 /// Appends `count` batches, starting a new leader epoch after every eight.

@@ -5,7 +5,7 @@ use ottla_records::{BatchHeader, end_transaction_marker};
 use ottla_types::{Offset, ProducerEpoch, ProducerId, WallClockMs};
 
 use super::support::{NOW, TestLog, batch, config, epoch, fill, idempotent, offset, segment_path};
-use crate::testing::Faults;
+use crate::files::testing::Faults;
 use crate::{LogConfig, LogError, PartitionOffsets, ReadError, SequenceVerdict};
 
 fn next_offset(bytes: &[u8]) -> i64 {
@@ -116,7 +116,9 @@ fn recovery_floor_is_removed_after_the_next_checkpoint() {
     rig.flush();
     rig.checkpoint();
     rig.log.truncate_to(offset(10)).unwrap();
-    let floor = rig.partition_dir().join(crate::names::RECOVERY_FLOOR);
+    let floor = rig
+        .partition_dir()
+        .join(crate::files::names::RECOVERY_FLOOR);
     rig.append("x", 1);
     rig.flush();
     assert!(
@@ -271,7 +273,7 @@ fn interrupted_truncation_leaves_a_prefix() {
                 .collect();
             rig.flush();
             rig.checkpoint();
-            let faults = crate::testing::Faults {
+            let faults = crate::files::testing::Faults {
                 calls_left: Some(calls),
                 ..Default::default()
             };

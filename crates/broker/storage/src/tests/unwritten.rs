@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, WallClockMs};
 
 use super::support::{TOPIC, TestLog, config, epoch, id, offset, root};
-use crate::testing::{Faults, MemFiles};
-use crate::{Files, LogDir, OsFiles, names};
+use crate::files::testing::{Faults, MemFiles};
+use crate::{Files, LogDir, OsFiles, files::names};
 
 fn open_dir(files: &MemFiles) -> LogDir {
     LogDir::open(&root(), BrokerId(1), Arc::new(files.clone()))

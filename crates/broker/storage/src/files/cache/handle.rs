@@ -11,8 +11,8 @@ use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
 use rustix::{fs::Advice, io::Errno};
 
 use super::{Cache, HandleId, is_removed};
+use crate::files::nonblocking::may_wait;
 use crate::files::{Access, File, is_too_many_files, not_retriable};
-use crate::nonblocking::may_wait;
 
 /// Maximum number of cached descriptors that one reopen evicts when the process has none left.
 const EVICTIONS_MAX: usize = 4;

@@ -6,7 +6,7 @@ use ottla_types::Offset;
 use super::{Candidate, SegmentRecovery};
 use crate::error::LogError;
 use crate::files::is_unreadable;
-use crate::scan::{Corruption, HeaderScan, SCAN_CHUNK, ScanError, check_body};
+use crate::segment::scan::{Corruption, HeaderScan, SCAN_CHUNK, ScanError, check_body};
 
 /// The valid prefix of a segment.
 pub(super) struct Checked {

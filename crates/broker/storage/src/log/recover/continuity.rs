@@ -8,10 +8,10 @@ use ottla_types::Offset;
 
 use super::{Candidate, SegmentRecovery};
 use crate::error::LogError;
+use crate::files::names;
 use crate::files::{Access, read_full_at};
-use crate::index::{OffsetEntry, TimeEntry};
-use crate::names;
-use crate::scan::{Corruption, HeaderScan, LOOKUP_CHUNK, ScanError};
+use crate::segment::index::{OffsetEntry, TimeEntry};
+use crate::segment::scan::{Corruption, HeaderScan, LOOKUP_CHUNK, ScanError};
 
 /// An invalid batch header in a sealed segment, for example of a batch that extends beyond the end
 /// of the file.

@@ -4,10 +4,10 @@
 use super::{Candidate, SegmentRecovery};
 use crate::dir_state::check_partition_read;
 use crate::error::LogError;
+use crate::files::names;
 use crate::files::{Access, is_no_space, read_zeroing_bad_pages, write_bytes_at};
 use crate::log::damage::quarantine_path;
-use crate::names;
-use crate::scan::SCAN_CHUNK;
+use crate::segment::scan::SCAN_CHUNK;
 
 impl SegmentRecovery<'_> {
     /// Preserves the data about to be truncated in files ending in `suffix`, for inspection. A

@@ -7,9 +7,9 @@ use ottla_types::Offset;
 use crate::dir_state::check_partition_read;
 use crate::error::LogError;
 use crate::files::Access;
+use crate::files::names;
 use crate::log::open_inputs::OpenLog;
-use crate::names;
-use crate::scan::{HeaderScan, SCAN_CHUNK};
+use crate::segment::scan::{HeaderScan, SCAN_CHUNK};
 
 /// Deletes the segments that a `.swap` segment covers, and renames it into their place.
 pub(in crate::log) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), LogError> {
@@ -29,7 +29,7 @@ pub(in crate::log) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), Lo
         end = found.header.next_offset();
     }
     // Sync the directory between the steps, so that a power loss cannot reorder them (see
-    // `cleaner_swap.rs`).
+    // `segment/swap.rs`).
     open.state.sync_dir(&open.dir)?;
     let entries = check_partition_read("list", &open.dir, open.state.files.list(&open.dir))?;
     for entry in entries {

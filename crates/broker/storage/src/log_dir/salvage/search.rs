@@ -13,7 +13,7 @@ use ottla_records::{BATCH_OVERHEAD, BatchHeader};
 use ottla_types::Offset;
 
 use crate::files::{File, is_unreadable, read_zeroing_bad_pages};
-use crate::scan::{CRC_FROM, HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError, check_body};
+use crate::segment::scan::{CRC_FROM, HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError, check_body};
 
 /// The search of one file stops after this many wrong CRCs and ended runs in total. Each wrong CRC
 /// can cost a read of the whole file, and each run creates a stray.

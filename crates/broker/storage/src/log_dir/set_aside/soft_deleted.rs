@@ -13,9 +13,9 @@ use super::{SetAsideDir, SetAsideId, SoftDeletedLog};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Access;
+use crate::files::names;
 use crate::log_dir::LogDir;
 use crate::log_dir::removals::{FinalState, UNDELETED};
-use crate::names;
 
 impl LogDir {
     /// Finds the soft-deleted logs on disk. Call it at startup, before opening any log.

@@ -13,10 +13,10 @@ use super::{SetAsideDir, SetAsideId};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Access;
-use crate::index::StoredEntries;
+use crate::files::names;
 use crate::log_dir::LogDir;
-use crate::names;
-use crate::scan::{HeaderScan, LOOKUP_CHUNK, SCAN_CHUNK, ScanError};
+use crate::segment::index::StoredEntries;
+use crate::segment::scan::{HeaderScan, LOOKUP_CHUNK, SCAN_CHUNK, ScanError};
 
 /// A partition directory that is neither assigned to this broker nor known to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

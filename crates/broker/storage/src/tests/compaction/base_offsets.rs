@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::index::OFFSET_ENTRY;
-use crate::testing::{FileDamage, MemFiles};
+use crate::files::testing::{FileDamage, MemFiles};
+use crate::segment::index::OFFSET_ENTRY;
 use crate::tests::any_damage::{copy_of, serve};
 use crate::tests::journal::paths_with;
 use crate::tests::support::{batch_at, offset};

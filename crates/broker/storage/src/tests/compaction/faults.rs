@@ -1,7 +1,7 @@
 //! Crashes, full disks, damage and concurrent changes during a pass (guarantee `crash-recovery`).
 
 use super::*;
-use crate::testing::Faults;
+use crate::files::testing::Faults;
 use crate::tests::support::{offset, segment_path};
 
 /// Returns a log with expired tombstones and new dirty segments, and its next compaction pass.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use ottla_types::BrokerId;
 
 use super::{EAGER, compacted};
+use crate::files::testing::{Faults, MemFiles, Seeded};
 use crate::files::{Access, Files as _};
-use crate::testing::{Faults, MemFiles, Seeded};
 use crate::tests::support::{NOW, TOPIC, TestLog, config, fill, id, idempotent, offset, read_all};
 use crate::{Log, LogCopy, LogDir, LogDirError};
 

@@ -4,9 +4,9 @@ use ottla_types::{BrokerId, Level};
 
 use super::*;
 use crate::AppendError;
-use crate::names::{CLEANER_MARKS, LOG, SEGMENT_LIST};
-use crate::segment_list::SegmentList;
-use crate::testing::FileDamage;
+use crate::files::names::{CLEANER_MARKS, LOG, SEGMENT_LIST};
+use crate::files::testing::FileDamage;
+use crate::segment::list::SegmentList;
 use crate::tests::support::{TOPIC, config, id, offset, root, segment_path};
 
 /// Replicates one batch. Returns `false` if the follower must discard its log and start over.
@@ -152,7 +152,7 @@ fn removed_compaction_marks_are_noticed_after_a_pass_that_a_crash_had_interrupte
     for calls in 0.. {
         let mut rig = uncompacted();
         let pass = rig.begin_pass(after(10), LIMITS).unwrap();
-        rig.files.set_faults(crate::testing::Faults {
+        rig.files.set_faults(crate::files::testing::Faults {
             calls_left: Some(calls),
             ..Default::default()
         });
@@ -323,7 +323,7 @@ fn a_pass_that_ends_inside_a_batch_is_no_sign_of_lost_marks() {
 /// Without the list, a start would read the whole log to learn that it was never compacted.
 #[test]
 fn a_log_with_a_producer_snapshot_gets_a_segment_list_after_an_upgrade_and_keeps_it() {
-    let files = crate::testing::MemFiles::new();
+    let files = crate::files::testing::MemFiles::new();
     let disk = std::sync::Arc::new(files.clone());
     let (dir, _) = crate::LogDir::open(&root(), BrokerId(1), disk).unwrap();
     dir.raise_level(Level::V3).unwrap();

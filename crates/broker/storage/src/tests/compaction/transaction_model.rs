@@ -2,7 +2,7 @@
 //! crashes and damaged derived files. A `read_committed` consumer is compared with a model.
 
 use super::*;
-use crate::testing::{Faults, Seeded};
+use crate::files::testing::{Faults, Seeded};
 use crate::tests::support::offset;
 
 /// One offset of the uncompacted log.

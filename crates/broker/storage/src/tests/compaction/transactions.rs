@@ -6,7 +6,7 @@ use ottla_records::{batches, end_transaction, end_transaction_marker};
 use ottla_types::{MonotonicMs, ProducerEpoch, ProducerId};
 
 use super::*;
-use crate::testing::{FailedReads, Faults};
+use crate::files::testing::{FailedReads, Faults};
 use crate::tests::support::{batch, offset, segment_path};
 
 impl TestLog {

@@ -12,10 +12,10 @@ use bytes::{Buf, BufMut};
 
 use ottla_types::{Offset, ProducerId};
 
-use crate::aborted::AbortedTransaction;
 use crate::error::DiskError;
+use crate::files::names;
 use crate::files::read_small_file;
-use crate::names;
+use crate::producers::aborted::AbortedTransaction;
 use crate::reader::Shared;
 
 /// Size in bytes of a [`TxnEntry`]: a format version and four 64-bit fields.

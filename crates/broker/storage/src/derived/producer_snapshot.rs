@@ -10,8 +10,8 @@ use bytes::{Buf, BufMut};
 use ottla_format::{FormatError, PRODUCERS};
 use ottla_types::Offset;
 
+use crate::derived::txn_index::{Checksum, Manifest};
 use crate::producers::{BATCHES_KEPT, Completed, IdRange, Producer, Producers, WrittenBatch};
-use crate::txn_index::{Checksum, Manifest};
 
 /// Format version of Kafka's `.snapshot` file.
 const KAFKA_VERSION: i16 = 1;

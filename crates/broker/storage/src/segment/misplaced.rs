@@ -10,8 +10,8 @@ use ottla_records::BatchHeader;
 use ottla_types::Offset;
 
 use crate::files::File;
-use crate::index::OffsetEntry;
-use crate::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
+use crate::segment::index::OffsetEntry;
+use crate::segment::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
 
 /// A batch that may have been stored with other offsets.
 #[derive(Clone, Copy, Debug)]

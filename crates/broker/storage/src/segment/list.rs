@@ -21,8 +21,8 @@ use bytes::{Buf, BufMut};
 use ottla_format::SEGMENT_LIST;
 use ottla_types::Offset;
 
+use crate::files::names;
 use crate::files::{Files, read_small_file};
-use crate::names;
 use crate::segment::SegmentEnd;
 
 /// Room for eight million segments. A larger file is ignored.

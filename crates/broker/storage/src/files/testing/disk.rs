@@ -255,7 +255,7 @@ impl Inner {
 /// (docs/internals/replication.md#acknowledgements).
 pub(super) fn assert_may_wait() {
     assert!(
-        crate::nonblocking::may_wait(),
+        crate::files::nonblocking::may_wait(),
         "a network thread would wait for the disk"
     );
 }

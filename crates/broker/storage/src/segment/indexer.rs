@@ -6,8 +6,8 @@
 use ottla_records::BatchHeader;
 use ottla_types::Offset;
 
-use crate::index::{OffsetEntry, TimeEntry};
 use crate::segment::SegmentEnd;
+use crate::segment::index::{OffsetEntry, TimeEntry};
 
 /// An entry for one of a segment's two indexes.
 #[derive(Clone, Copy, Debug)]

@@ -13,10 +13,10 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_types::Offset;
 
+use crate::files::names;
 use crate::files::{File, Files, is_unreadable, read_full_at, read_small_file};
-use crate::memory_index::MemoryIndex;
-use crate::names;
-use crate::scan::{HeaderScan, LOOKUP_CHUNK, ScanError};
+use crate::segment::memory_index::MemoryIndex;
+use crate::segment::scan::{HeaderScan, LOOKUP_CHUNK, ScanError};
 
 /// Size in bytes of an [`OffsetEntry`].
 pub const OFFSET_ENTRY: usize = 8;
@@ -545,8 +545,8 @@ fn last_where<E: Copy>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::testing::{Faults, MemFiles};
     use crate::files::{Access, CachedFiles, write_bytes_at};
-    use crate::testing::{Faults, MemFiles};
 
     #[test]
     fn failed_index_open_is_retried() {

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::ActiveSegment;
 use crate::error::DiskError;
+use crate::files::names;
 use crate::files::{Access, File, write_bytes_at};
-use crate::index::{OFFSET_ENTRY, OffsetEntry, TIME_ENTRY, TimeEntry};
-use crate::names;
+use crate::segment::index::{OFFSET_ENTRY, OffsetEntry, TIME_ENTRY, TimeEntry};
 
 impl ActiveSegment {
     /// Truncates the index files to match the in-memory indexes. A file that temporarily cannot be

@@ -38,7 +38,7 @@ impl Drop for Preallocation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Faults, MemFiles};
+    use crate::files::testing::{Faults, MemFiles};
 
     #[test]
     fn segments_share_the_preallocation_budget_and_return_it_on_drop() {

@@ -18,12 +18,14 @@ use self::preallocation::Preallocation;
 use crate::config::{LogConfig, SEGMENT_BYTES_MAX};
 use crate::dir_state::DirState;
 use crate::error::DiskError;
+use crate::files::names;
 use crate::files::{Access, File, write_all_at};
-use crate::index::{IndexFiles, Indexes, MemoryIndexes, OFFSET_ENTRY, StoredEntries, TIME_ENTRY};
-use crate::indexer::{Indexer, NewEntry};
-use crate::misplaced::IndexedFile;
-use crate::names;
-use crate::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
+use crate::segment::index::{
+    IndexFiles, Indexes, MemoryIndexes, OFFSET_ENTRY, StoredEntries, TIME_ENTRY,
+};
+use crate::segment::indexer::{Indexer, NewEntry};
+use crate::segment::misplaced::IndexedFile;
+use crate::segment::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
 use crate::segment::{Segment, SegmentEnd};
 
 /// Number of index entries buffered in memory before they are written to the index files.

@@ -19,7 +19,7 @@ use ottla_types::Offset;
 
 use crate::dir_state::DirState;
 use crate::error::DiskError;
-use crate::names;
+use crate::files::names;
 
 /// The steps of a committed swap that have not run yet. A log has at most one such swap.
 #[derive(Debug, Default)]

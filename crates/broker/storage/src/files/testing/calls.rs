@@ -142,7 +142,9 @@ impl Files for MemFiles {
         }
         // A replacement that did not fit gives its space back. Other files do not, so that a disk
         // stays full for as long as a test says.
-        if path.to_string_lossy().ends_with(crate::names::TEMPORARY)
+        if path
+            .to_string_lossy()
+            .ends_with(crate::files::names::TEMPORARY)
             && let Some(left) = &mut inner.faults.space_left
         {
             *left += size;
@@ -242,7 +244,7 @@ impl Files for MemFiles {
 impl File for MemFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.inner.lock().faults.of_read(&self.path)?;
-        if !crate::nonblocking::may_wait() && !self.is_cached(position..position) {
+        if !crate::files::nonblocking::may_wait() && !self.is_cached(position..position) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let bytes = self.bytes.lock();
