@@ -188,11 +188,6 @@ fn rpc_messages() -> Vec<Seed> {
             partition: 3,
             ..Default::default()
         }],
-        acks: vec![replication::Ack {
-            topic_id: topic_id.clone(),
-            log_end_offset: 9,
-            ..Default::default()
-        }],
         credit_bytes: 5,
         ack_block: vec![1; 73].into(),
     };

@@ -19,7 +19,7 @@ use tokio::{
 
 use ottla_replication::{IndexMap, KEPT_CAPACITY};
 use ottla_rpc::{
-    block::{Encoding, Entry},
+    block::Entry,
     replication::{Frame, LeaderMessage},
 };
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId, StreamNumber};
@@ -124,7 +124,6 @@ impl StreamState {
 pub(crate) struct StreamSettings {
     /// The most bytes for which the follower has not returned credit.
     pub(crate) window_bytes: usize,
-    pub(crate) encoding: Encoding,
     /// Minimum delay after a message before sending one that only updates high watermarks and log
     /// start offsets.
     pub(crate) offsets_interval: Duration,
@@ -135,7 +134,6 @@ impl StreamSettings {
     pub(crate) fn for_tests(window_bytes: usize) -> StreamSettings {
         StreamSettings {
             window_bytes,
-            encoding: Encoding::Blocks,
             offsets_interval: Duration::from_millis(5),
         }
     }
@@ -279,9 +277,7 @@ impl FollowerStream {
         state.offsets.shrink_to(KEPT_CAPACITY);
         state.offsets_due = Some(now + self.settings.offsets_interval);
         drop(state);
-        let encoding = self.settings.encoding;
-        let message =
-            LeaderMessage::new(encoding, pending.frames, &pending.entries, pending.records);
+        let message = LeaderMessage::new(pending.frames, &pending.entries, pending.records);
         Ok(Some(message))
     }
 

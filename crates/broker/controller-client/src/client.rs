@@ -161,7 +161,7 @@ impl ControllerClient {
 
     /// Registers again, naming replicas whose log cannot be opened, so that the controller does not
     /// elect them until they are reported as found (guarantee `leader-completeness`). Does nothing if
-    /// `unopened` is empty. Needs feature level 4.
+    /// `unopened` is empty.
     pub fn reregister_with_unopened(&self, unopened: &[PartitionId]) {
         if !unopened.is_empty() {
             self.reregister(|registration| registration.unopened.extend(unopened));

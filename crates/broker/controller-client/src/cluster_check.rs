@@ -5,8 +5,11 @@
 
 use std::time::Duration;
 
-use tokio::{task::JoinSet, time::timeout};
-use tracing::debug;
+use tokio::{
+    task::JoinSet,
+    time::{Instant, timeout},
+};
+use tracing::{debug, warn};
 use uuid::Uuid;
 
 use ottla_metadata::CommandError;
@@ -14,12 +17,14 @@ use ottla_rpc::{
     Connector,
     controller::{DescribeQuorumReply, DescribeQuorumRequest, controller_client::ControllerClient},
     convert,
+    waiting::WaitingService,
 };
 use ottla_types::{BrokerId, Levels, UnsupportedLevel};
 
 const RETRY: Duration = Duration::from_millis(25);
 /// The minimum timeout for a controller's response.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+const WARN_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Why the controllers would reject a broker.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +37,8 @@ pub enum ClusterMismatch {
 }
 
 /// Waits until one controller confirms the cluster id, a `supported` level and, if given, the
-/// quorum's formation id. This needs no quorum leader.
+/// quorum's formation id. This needs no quorum leader. A cluster below the `supported` levels is waited
+/// for until its controllers have migrated it.
 ///
 /// # Errors
 /// The responding controllers would reject this broker.
@@ -45,7 +51,14 @@ pub async fn check_cluster(
 ) -> Result<(), ClusterMismatch> {
     let mut replies = JoinSet::new();
     for (_, address) in controllers {
-        replies.spawn(describe_once_formed(connector.clone(), address.clone()));
+        let connector = connector.clone();
+        let cluster_id = cluster_id.to_owned();
+        replies.spawn(describe_once_running(
+            connector,
+            address.clone(),
+            cluster_id,
+            supported,
+        ));
     }
     let formation_id = formation_id.map(convert::uuid_bytes);
     // After a mismatch, wait briefly for the other controllers: one wrong address must not stop the
@@ -63,24 +76,45 @@ pub async fn check_cluster(
             verdict = Err(CommandError::ForgottenByControllers.into());
         } else {
             let level = convert::level(reply.finalized_level);
-            verdict = supported.check(level).map_err(ClusterMismatch::from);
-            // A feature level below the supported range may come from a controller that is still
-            // catching up, so wait for the other controllers in that case.
-            if level >= supported.min {
-                break;
-            }
+            return Ok(supported.check(level)?);
         }
         limit = ATTEMPT_TIMEOUT;
     }
     verdict
 }
 
-/// Polls a controller until it reports a cluster id.
-async fn describe_once_formed(connector: Connector, address: String) -> DescribeQuorumReply {
+/// Polls a controller until it reports another cluster than `cluster_id`, or a level that needs no
+/// migration.
+async fn describe_once_running(
+    connector: Connector,
+    address: String,
+    cluster_id: String,
+    supported: Levels,
+) -> DescribeQuorumReply {
+    // Controllers that are started together have migrated before the first warning.
+    let mut warn_at = Instant::now() + ATTEMPT_TIMEOUT;
     loop {
-        match describe(&connector, &address).await {
-            Ok(reply) if !reply.cluster_id.is_empty() => return reply,
-            outcome => debug!(%address, ?outcome, "controller has not named its cluster"),
+        let outcome = describe(&connector, &address).await;
+        let level = match outcome {
+            Ok(reply) if !reply.cluster_id.is_empty() => {
+                let level = reply.finalized_level;
+                if reply.cluster_id != cluster_id || convert::level(level) >= supported.min {
+                    return reply;
+                }
+                Some(level)
+            }
+            Ok(_) => None,
+            Err(status) => {
+                debug!(%address, %status, "controller has not named its cluster");
+                WaitingService::identity_in(&status).map(|waiting| waiting.finalized_level)
+            }
+        };
+        if let Some(level) = level.filter(|_| Instant::now() >= warn_at) {
+            warn!(controller = %address, level,
+                "this cluster's data must be migrated, which waits until every controller runs this version: \
+                 start them with it, or go back to the old version, for which nothing was changed \
+                 (\"From an older release\" in docs/operations/maintenance.md)");
+            warn_at = Instant::now() + WARN_INTERVAL;
         }
         tokio::time::sleep(RETRY).await;
     }

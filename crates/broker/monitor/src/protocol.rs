@@ -188,14 +188,12 @@ impl Report {
         });
         Ok(Report {
             backlogs: map(report.backlogs, |backlog| {
-                // For an older broker, assume bounds from which the diagnosis concludes nothing.
-                backlog.high_watermark.map(|offset| Backlog {
-                    log_start_offset: Offset::saturating(backlog.log_start_offset.unwrap_or(0)),
-                    last_stable_offset: Offset::saturating(
-                        backlog.last_stable_offset.unwrap_or(offset),
-                    ),
-                    high_watermark: Offset::saturating(offset),
-                    log_end_offset: Offset::saturating(backlog.log_end_offset.unwrap_or(i64::MAX)),
+                let offset = |offset: Option<i64>| offset.map(Offset::saturating);
+                Some(Backlog {
+                    log_start_offset: offset(backlog.log_start_offset)?,
+                    last_stable_offset: offset(backlog.last_stable_offset)?,
+                    high_watermark: offset(backlog.high_watermark)?,
+                    log_end_offset: offset(backlog.log_end_offset)?,
                     timestamp: backlog.timestamp,
                 })
             }),

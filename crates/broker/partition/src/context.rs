@@ -1,7 +1,7 @@
 //! Read-only access to the rest of a partition, for the components that update their own state.
 
 use ottla_replication::Replica;
-use ottla_types::{LeaderEpoch, Level, Offset};
+use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{env::Env, log::LocalLog, metadata::Metadata};
 
@@ -38,14 +38,6 @@ impl<'a> Context<'a> {
     pub(crate) fn first_offset(self) -> Offset {
         let local = self.replica.offsets().log_start_offset;
         self.metadata.policy.first_offset.given(local)
-    }
-
-    /// Returns whether the high watermark is persisted soon after it advances, instead of only at
-    /// the periodic checkpoint. After an outage, the saved value shows whether a truncation loses
-    /// committed records (docs/internals/replication.md#crash-or-loss). Below feature level 4, only
-    /// topics with fsync do this.
-    pub(crate) fn saves_high_watermark(self) -> bool {
-        self.metadata.leader_flushes || self.log.disk().log_dir().level() >= Level::V4
     }
 
     /// Records why the replica makes no progress, for health checks. `reason` completes a sentence

@@ -81,7 +81,7 @@ pub(crate) fn judge_tail(cx: Context<'_>, frame: &Frame, from: Offset) -> Verdic
         epochs: cx.log.epochs(),
         log: offsets.log_start_offset..offsets.log_end_offset,
         high_watermark: cx.replica.high_watermark(),
-        saved_high_watermark: saved.filter(|_| cx.saves_high_watermark()),
+        saved_high_watermark: saved,
         from,
     };
     let elections = Elections {

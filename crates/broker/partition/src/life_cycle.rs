@@ -8,7 +8,7 @@ use tracing::{error, warn};
 use ottla_mutants::{Mutant, active};
 use ottla_replication::{Assignment, Effect, Settings, reset::Request, tail::Verdict};
 use ottla_storage::{AppendError, DiskError, Log, LogError};
-use ottla_types::{BrokerId, LeaderEpoch, Level, LogGeneration, Offset, with_causes};
+use ottla_types::{BrokerId, LeaderEpoch, LogGeneration, Offset, with_causes};
 
 use crate::{
     Now, Partition,
@@ -336,7 +336,7 @@ impl Partition {
                 env,
                 format_args!("cannot use the log: {}", with_causes(error)),
             );
-            if self.disk().log_dir().level() >= Level::V4 && lacks_permission(error) {
+            if lacks_permission(error) {
                 // The log is as after a crash, and the next start finds out whether it is whole.
                 env.report(self.handle(), Report::Unopened);
             } else {

@@ -119,10 +119,6 @@ impl Partition {
             let outcome = self.expire(time.timestamp.into(), below);
             self.on_segments_deleted(env, now, outcome);
         }
-        let log = self.log.get_mut();
-        if log.is_some_and(Log::queue_missing_segment_list) {
-            self.flush.start(env, &mut self.log);
-        }
     }
 
     /// Applies retention as of `time` to the records below `below`.

@@ -33,7 +33,7 @@ pub(crate) fn publish_view(
         replace_reader(cx, view)
     });
     drop(old_reader);
-    if has_advanced && cx.saves_high_watermark() {
+    if has_advanced {
         cx.log.disk().save_high_watermark(cx.log.handle());
     }
     if !cx.log.is_unwritten() {

@@ -94,8 +94,8 @@ pub struct Tail<'a> {
     /// From the log start offset to the log end offset.
     pub log: Range<Offset>,
     pub high_watermark: Offset,
-    /// The high watermark as saved shortly before the outage. `None` if this log saves it only at
-    /// periodic checkpoints.
+    /// The high watermark as saved shortly before the outage. `None` if the release that
+    /// ran then did not save it.
     pub saved_high_watermark: Option<Offset>,
     pub from: Offset,
 }

@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut};
 
 use ottla_format::{CLEANER_MARKS, FormatError, HEADER_BYTES};
 use ottla_records::BatchHeader;
-use ottla_types::{Level, Offset, WallClockMs};
+use ottla_types::{Offset, WallClockMs};
 
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
@@ -64,16 +64,6 @@ impl CleanerMarks {
     /// Returns `purged` without the part that is only assumed.
     pub fn known_purged(self) -> Offset {
         self.purged.min(self.clean)
-    }
-
-    /// Returns the marks that may be stored or sent at this feature level. Releases before level 4
-    /// rely on `purged <= clean`.
-    pub(crate) fn at_level(self, level: Level) -> CleanerMarks {
-        let purged = match level >= Level::V4 {
-            true => self.purged,
-            false => self.known_purged(),
-        };
-        CleanerMarks { purged, ..self }
     }
 
     /// Returns whether a log with these marks, ending at `end`, may hold a value whose tombstone
@@ -194,6 +184,10 @@ mod tests {
             },
             next_horizon: Some(WallClockMs(4)),
         };
-        ottla_golden::check_bytes(Level::V1, "cleaner-marks", &checkpoint.encode());
+        ottla_golden::check_bytes(
+            ottla_types::Level::V1,
+            "cleaner-marks",
+            &checkpoint.encode(),
+        );
     }
 }

@@ -21,7 +21,6 @@ use std::{
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use ottla_format::SEGMENT_LIST;
 use ottla_types::{LogGeneration, Offset};
 
 use self::txn_index::TxnIndexFiles;
@@ -153,9 +152,8 @@ impl DerivedFiles {
         self.has_segment_list.store(has_list, Ordering::Relaxed);
     }
 
-    /// Returns whether the log has no segment list although the feature level allows one.
     pub(crate) fn lacks_segment_list(&self) -> bool {
-        self.state.level() >= SEGMENT_LIST.level && !self.has_segment_list.load(Ordering::Relaxed)
+        !self.has_segment_list.load(Ordering::Relaxed)
     }
 
     /// Counts newly `sealed` segments of a log with `segment_count` segments, and returns whether its
@@ -176,9 +174,9 @@ impl DerivedFiles {
         is_due
     }
 
-    /// Writes the segment list, unless the log was truncated since `generation` or the feature level
-    /// is too low. The leader epoch checkpoint `epochs` must be written, and have all epochs below
-    /// `end`. The caller syncs the directory.
+    /// Writes the segment list, unless the log was truncated since `generation`. The leader epoch
+    /// checkpoint `epochs` must be written, and have all epochs below `end`. The caller syncs the
+    /// directory.
     pub(crate) fn write_segment_list(
         &self,
         log: &Shared,
@@ -187,9 +185,6 @@ impl DerivedFiles {
         end: Offset,
         segments: impl Iterator<Item = (Offset, ListedSegment)>,
     ) -> Result<(), DiskError> {
-        if self.state.level() < SEGMENT_LIST.level {
-            return Ok(());
-        }
         let segments = segments.collect();
         // The compaction marks change under the same lock.
         let write = || {

@@ -57,11 +57,12 @@ pub enum ForeignFile {
     #[error("{file} shows that {1}", file = .0.display())]
     Level(PathBuf, UnsupportedLevel),
     #[error(
-        "{} was written by a development build from before 0.2.0, whose data no release can read: \
-         use an empty directory",
+        "{} was written by Ottla 0.1.0, whose metadata this version cannot read: keep that cluster \
+         running, and copy it to a new one with `ottla mirror` (\"From 0.1.0\" in \
+         docs/operations/maintenance.md)",
         .0.display()
     )]
-    Unreleased(PathBuf),
+    FirstRelease(PathBuf),
 }
 
 /// A failed append. None of the batches were added to the log.

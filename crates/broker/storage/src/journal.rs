@@ -21,7 +21,6 @@ mod control;
 mod descriptors;
 mod entry;
 mod kept;
-mod legacy;
 mod maintenance;
 mod previous;
 mod recovery;
@@ -35,7 +34,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use ottla_format::JOURNAL_BLOCK_V4;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{MonotonicMs, Offset, PartitionId};
 
@@ -46,11 +44,14 @@ use crate::error::{DiskError, LogDirError};
 use crate::files::write_bytes_at;
 
 use block::{Header, NewEntry, Summary};
+pub(crate) use block::{StoredBatches, bodies as block_bodies};
 pub(crate) use control::is_control_with_files;
 use control::{ControlFile, FileName, Location};
 use descriptors::{Descriptors, Lent};
 pub(crate) use entry::{JournalEntry, JournalTicket, JournaledSegment};
+pub(crate) use previous::{FileContents, read_file};
 pub(crate) use recovery::Replayed;
+pub(crate) use replay::write_to_segments;
 pub use volume::{JournalVolume, JournalVolumeProblem};
 
 /// Entries are written in blocks of at most this size, which bounds the write buffer.
@@ -88,8 +89,8 @@ pub(crate) struct JournalOwner {
     pub(crate) directory_id: Uuid,
     /// The number of log directories of its node.
     pub(crate) count: usize,
-    /// Whether its last shutdown was clean.
-    pub(crate) is_clean: bool,
+    /// Whether it was in use with a control file, and was not shut down cleanly.
+    pub(crate) needs_control: bool,
 }
 
 /// A journal's use of a journal volume.
@@ -222,8 +223,7 @@ impl Journal {
         let files = [FileName::among(&entries), volume_files.clone()].concat();
         let control = ControlFile::find(&dir, &entries, &files);
         volume::ensure_found(&dir.path, owner.directory_id, &entries, &files)?;
-        let has_lost_control =
-            !control.exists() && !owner.is_clean && dir.level() >= JOURNAL_BLOCK_V4.level;
+        let has_lost_control = !control.exists() && owner.needs_control;
         let config = JournalConfig::with_size(0);
         Ok(Journal {
             dir,
@@ -294,8 +294,8 @@ impl Journal {
         self.state.lock().stats
     }
 
-    /// Creates the control file if it is missing. Call it before the directory reaches the feature
-    /// level of the journal, at which a missing control file means that the journal is lost.
+    /// Creates the control file if it is missing. Call it before the directory records a feature
+    /// level, because from then on a missing control file means that the journal is lost.
     pub(crate) fn create_control_file(&self) -> Result<(), DiskError> {
         let mut control = self.control.lock();
         if control.exists() {

@@ -41,6 +41,7 @@ mod log_dir;
 mod producers;
 mod reader;
 mod segment;
+mod upgrade;
 
 pub mod inspect;
 // The `testing` module is not behind a Cargo feature, which would compile every dependent crate

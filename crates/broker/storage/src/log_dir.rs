@@ -22,6 +22,7 @@ use crate::error::LogDirError;
 use crate::files::meta::{self, MetaProperties};
 use crate::files::{DiskSpace, Files, Lock};
 use crate::journal::{Journal, JournalOwner, JournalVolume};
+use crate::upgrade;
 
 mod checkpoint;
 mod checkpoint_copy;
@@ -97,6 +98,8 @@ pub struct LogDir {
     state: Arc<DirState>,
     journal: Arc<Journal>,
     clean: bool,
+    /// Whether the last process crashed, and may not have saved its recent high watermarks.
+    lacks_high_watermarks: bool,
     boot_recorded: AtomicBool,
     meta: Mutex<MetaProperties>,
     checkpoints: Mutex<Checkpoints>,
@@ -174,10 +177,12 @@ impl LogDir {
             boot_id_changed,
         };
         state.set_level(level::read(&*state.files, path));
+        let has_crashed = marker.is_none() && !new_directory;
+        let lacks_records = upgrade::lacks_records(state.level());
         let owner = JournalOwner {
             directory_id: meta.directory_id,
             count,
-            is_clean: marker.is_some(),
+            needs_control: marker.is_none() && !lacks_records,
         };
         let dir = LogDir {
             journal: Arc::new(Journal::open(Arc::clone(&state), owner, journal_volume)?),
@@ -185,6 +190,7 @@ impl LogDir {
             new_logs: new_logs::NewLogs::read(&state)?,
             state,
             clean: marker.is_some(),
+            lacks_high_watermarks: has_crashed && lacks_records,
             boot_recorded: AtomicBool::new(boot_recorded),
             meta: Mutex::new(meta),
             checkpoints: Mutex::new(checkpoints),

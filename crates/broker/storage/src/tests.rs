@@ -25,3 +25,4 @@ mod salvage;
 mod strays;
 mod truncate;
 mod unwritten;
+mod upgrade;

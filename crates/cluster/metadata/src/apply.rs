@@ -151,7 +151,7 @@ impl<'a> MetadataDelta<'a> {
     }
 
     fn decide(&mut self, index: u64, command: &Command, live: &BTreeSet<BrokerId>) -> Outcome {
-        if let Err(error) = self.image.require_level(command.since()) {
+        if let Err(error) = self.image.check_level_of(command) {
             return Outcome::Refused(error);
         }
         match command {
@@ -165,6 +165,7 @@ impl<'a> MetadataDelta<'a> {
                 features,
                 formation_id,
             } => self.bootstrap(cluster_id, features, *formation_id),
+            Command::Migrate { level } => self.migrate(*level, live),
             Command::Activate { id } => self.activate(index, *id),
             Command::RegisterBroker(registration) => {
                 let is_ahead = self.is_ahead(registration);

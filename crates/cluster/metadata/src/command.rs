@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use ottla_access::{Acl, AclFilter};
 use ottla_types::{
-    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId, PartitionIndex,
+    BrokerEpoch, BrokerId, LeaderEpoch, Level, Offset, PartitionEpoch, PartitionId, PartitionIndex,
     ProducerId, TopicId,
 };
 
@@ -58,6 +58,11 @@ pub enum Command {
     UpdateFeatures {
         levels: BTreeMap<String, i16>,
         validate_only: bool,
+    },
+    /// Raises a cluster whose level no longer runs to `level`, and fences the brokers that do not
+    /// support it. Every controller has answered that it does (docs/internals/metadata.md#old-releases).
+    Migrate {
+        level: Level,
     },
     /// Records that a controller became active (guarantee `safe-quorum-recovery`). Also skips
     /// producer ids, in case this metadata is from a backup and later ids were already issued
@@ -259,6 +264,7 @@ impl Command {
             Command::Barrier
                 | Command::Bootstrap { .. }
                 | Command::UpdateFeatures { .. }
+                | Command::Migrate { .. }
                 | Command::Activate { .. }
                 | Command::UnregisterBroker { .. }
                 | Command::Quorum(_)

@@ -3,9 +3,10 @@
 //!
 //! # Invariants
 //! * The level never decreases.
-//! * Every registered broker supports the finalized level. Registering an older broker and
-//!   finalizing a newer level are both commands, so whichever comes second is refused.
-//! * No command or record that needs a higher level than the finalized one is proposed or emitted.
+//! * Every unfenced broker supports the finalized level. Registering an older broker and finalizing a
+//!   newer level are both commands, so whichever comes second is refused. A migration fences instead.
+//! * No command or record that needs a higher level than the finalized one is proposed or emitted,
+//!   except for the command that migrates.
 //! * `apply` keeps its behaviour for level 1, because a stored metadata log may begin at that
 //!   level.
 
@@ -30,6 +31,16 @@ impl Image {
             return Err(CommandError::LevelNotFinalized(level));
         }
         Ok(())
+    }
+
+    /// # Errors
+    /// Some node may be unable to decode or apply `command`.
+    pub fn check_level_of(&self, command: &Command) -> Result<(), CommandError> {
+        match command {
+            // Only controllers see commands, and they have all been asked.
+            Command::Migrate { .. } => Ok(()),
+            command => self.require_level(command.since()),
+        }
     }
 
     /// Checks that `level` may be finalized. `obstacles` describes the controllers that prevent it.
@@ -82,6 +93,7 @@ impl Command {
             Command::ReportReplicas { .. } | Command::CompareLogs { .. } => Level::V2,
             Command::SetDemotions { .. } => Level::V2,
             Command::ReportRollback { .. } | Command::ReportClone(..) => Level::V5,
+            Command::Migrate { .. } => Level::V5,
             Command::AlterScram { changes, .. }
                 if changes
                     .iter()

@@ -33,6 +33,9 @@ pub struct Mirror {
     pub found: BTreeSet<Setting>,
     /// The topics that the promotion made writable.
     pub promoted: Vec<TopicId>,
+    /// Has no effect. Only early snapshots of level 2 have it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_blocked_writers: bool,
     /// For each partition of the source's `__consumer_offsets`, its end offset in the consistent
     /// cut that was promoted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

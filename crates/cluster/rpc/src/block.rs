@@ -1,8 +1,8 @@
 //! The block encoding of the replica stream: the appends, offsets or acknowledgements of many
 //! partitions as rows of a fixed size (docs/internals/replication.md#blocks).
 //!
-//! A row says exactly what a [`Frame`] or an [`Ack`] would, and costs far less to encode and
-//! decode. `proto/replication.proto` has the layouts.
+//! A row costs far less to encode and decode than a message such as a [`Frame`].
+//! `proto/replication.proto` has the layouts.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use uuid::Uuid;
@@ -13,7 +13,7 @@ use ottla_types::{
 
 use crate::{
     convert,
-    replication::{Ack, FollowerMessage, Frame, LeaderMessage},
+    replication::{FollowerMessage, Frame, LeaderMessage},
 };
 
 const ENTRY_BYTES: usize = 60;
@@ -21,14 +21,6 @@ const ACK_BYTES: usize = 73;
 
 const NO_SPACE: u8 = 1;
 const STALLED: u8 = 2;
-
-/// How a replica stream carries appends, offsets and acknowledgements.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encoding {
-    /// One protobuf message per partition, which brokers of release 0.3.0 understand.
-    Messages,
-    Blocks,
-}
 
 /// One subscription of a follower to a partition. Rows of any other subscription have no effect
 /// (guarantee `epoch-fencing`).
@@ -50,44 +42,32 @@ pub struct Entry {
     pub record_buffers: usize,
 }
 
-/// A follower's progress in one partition. See [`Ack`].
+/// A follower's progress in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     pub subscription: Subscription,
     pub log_end_offset: Offset,
     pub flushed_offset: Offset,
+    /// The follower's persisted log start offset.
     pub log_start_offset: Option<Offset>,
+    /// The first offset that the follower serves to consumers (KIP-392), if it serves any.
     pub serves_from: Option<Offset>,
+    /// The highest leadership confirmation round received in this subscription. It proves that the
+    /// follower was still in this leader epoch when that round began.
     pub confirm: ConfirmationRound,
+    /// The follower's disk is full, so it should leave the ISR.
     pub no_space: bool,
+    /// The follower's disk is demoted. The leader removes it from the ISR if enough members remain.
     pub stalled: bool,
 }
 
 impl LeaderMessage {
     /// Creates a message of `frames` followed by `entries`, which share `records` in their order.
-    pub fn new(
-        encoding: Encoding,
-        mut frames: Vec<Frame>,
-        entries: &[Entry],
-        records: Vec<Bytes>,
-    ) -> LeaderMessage {
-        match encoding {
-            Encoding::Blocks => LeaderMessage {
-                frames,
-                block: join_rows(entries.iter().map(Entry::encode)),
-                block_records: records,
-            },
-            Encoding::Messages => {
-                let mut records = records.into_iter();
-                frames.extend(entries.iter().map(|entry| Frame {
-                    records: records.by_ref().take(entry.record_buffers).collect(),
-                    ..entry.to_frame()
-                }));
-                LeaderMessage {
-                    frames,
-                    ..LeaderMessage::default()
-                }
-            }
+    pub fn new(frames: Vec<Frame>, entries: &[Entry], records: Vec<Bytes>) -> LeaderMessage {
+        LeaderMessage {
+            frames,
+            block: join_rows(entries.iter().map(Entry::encode)),
+            block_records: records,
         }
     }
 
@@ -110,19 +90,14 @@ impl LeaderMessage {
 
 impl FollowerMessage {
     /// Creates a message with only these acknowledgements.
-    pub fn with_progress(
-        encoding: Encoding,
-        progress: impl Iterator<Item = Progress>,
-    ) -> FollowerMessage {
-        let mut message = FollowerMessage::default();
-        match encoding {
-            Encoding::Blocks => message.ack_block = join_rows(progress.map(Progress::encode)),
-            Encoding::Messages => message.acks = progress.map(Progress::to_ack).collect(),
+    pub fn with_progress(progress: impl Iterator<Item = Progress>) -> FollowerMessage {
+        FollowerMessage {
+            ack_block: join_rows(progress.map(Progress::encode)),
+            ..FollowerMessage::default()
         }
-        message
     }
 
-    /// Returns the acknowledgements of either encoding, and skips malformed acknowledgements.
+    /// Returns the acknowledgements, and skips the malformed ones.
     pub fn progress(&self) -> Vec<Progress> {
         let rows = match self.ack_block.as_chunks() {
             (rows, []) => rows,
@@ -130,7 +105,6 @@ impl FollowerMessage {
         };
         let mut progress = Vec::with_capacity(rows.len());
         progress.extend(rows.iter().filter_map(Progress::decode));
-        progress.extend(self.acks.iter().filter_map(Progress::from_ack));
         progress
     }
 }
@@ -227,39 +201,6 @@ impl Progress {
             stalled: flags & STALLED != 0,
         })
     }
-
-    fn to_ack(self) -> Ack {
-        Ack {
-            topic_id: convert::uuid_bytes(self.subscription.id.topic_id.uuid()),
-            partition: self.subscription.id.partition.get(),
-            leader_epoch: self.subscription.leader_epoch.get(),
-            subscription: self.subscription.number.0,
-            log_end_offset: self.log_end_offset.get(),
-            flushed_offset: self.flushed_offset.get(),
-            log_start_offset: self.log_start_offset.map(Offset::get),
-            serves_from: self.serves_from.map(Offset::get),
-            confirm: self.confirm.0,
-            no_space: self.no_space,
-            stalled: self.stalled,
-        }
-    }
-
-    fn from_ack(ack: &Ack) -> Option<Progress> {
-        Some(Progress {
-            subscription: Subscription {
-                id: convert::partition_id(&ack.topic_id, ack.partition).ok()?,
-                leader_epoch: LeaderEpoch::new(ack.leader_epoch)?,
-                number: SubscriptionId(ack.subscription),
-            },
-            log_end_offset: Offset::new(ack.log_end_offset)?,
-            flushed_offset: Offset::new(ack.flushed_offset)?,
-            log_start_offset: ack.log_start_offset.and_then(Offset::new),
-            serves_from: ack.serves_from.and_then(Offset::new),
-            confirm: ConfirmationRound(ack.confirm),
-            no_space: ack.no_space,
-            stalled: ack.stalled,
-        })
-    }
 }
 
 #[cfg(test)]
@@ -300,9 +241,9 @@ mod tests {
         }
     }
 
-    fn message(encoding: Encoding) -> LeaderMessage {
+    fn message() -> LeaderMessage {
         let records = ["a", "b", "c"].map(Bytes::from).to_vec();
-        LeaderMessage::new(encoding, Vec::new(), &[2, 0, 1].map(entry), records)
+        LeaderMessage::new(Vec::new(), &[2, 0, 1].map(entry), records)
     }
 
     #[test]
@@ -313,14 +254,9 @@ mod tests {
     }
 
     #[test]
-    fn each_entry_keeps_its_records_in_both_encodings() {
-        assert_eq!(
-            message(Encoding::Blocks).entries().unwrap(),
-            [2, 0, 1].map(entry)
-        );
-        let frames = message(Encoding::Messages).frames;
-        let records = Vec::from_iter(frames.iter().map(|frame| frame.records.concat()));
-        assert_eq!(records, [&b"ab"[..], b"", b"c"]);
+    fn each_entry_keeps_its_records() {
+        assert_eq!(message().entries().unwrap(), [2, 0, 1].map(entry));
+        assert_eq!(message().block_records, ["a", "b", "c"]);
     }
 
     #[test]
@@ -332,14 +268,14 @@ mod tests {
             |message| message.block = vec![0; ENTRY_BYTES].into(),
         ];
         for change in changes {
-            let mut message = message(Encoding::Blocks);
+            let mut message = message();
             change(&mut message);
             assert_eq!(message.entries(), None);
         }
     }
 
     #[test]
-    fn acknowledgements_say_the_same_in_both_encodings() {
+    fn acknowledgements_are_decoded_as_they_were_sent() {
         let other = Progress {
             log_start_offset: None,
             serves_from: Some(Offset::ZERO),
@@ -347,10 +283,8 @@ mod tests {
             stalled: false,
             ..progress()
         };
-        for encoding in [Encoding::Blocks, Encoding::Messages] {
-            let sent = [progress(), other];
-            let message = FollowerMessage::with_progress(encoding, sent.into_iter());
-            assert_eq!(message.progress(), sent);
-        }
+        let sent = [progress(), other];
+        let message = FollowerMessage::with_progress(sent.into_iter());
+        assert_eq!(message.progress(), sent);
     }
 }

@@ -18,6 +18,7 @@ mod sessions;
 pub mod stream;
 mod tcp;
 mod timeouts;
+pub mod waiting;
 
 pub use connect::Connector;
 pub use connection::{Connection, PeerAccess};

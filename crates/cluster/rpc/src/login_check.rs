@@ -8,7 +8,6 @@ use tokio::{
     sync::Mutex,
     time::{Instant, timeout_at},
 };
-use tonic::Code;
 
 use ottla_types::BrokerId;
 
@@ -119,15 +118,11 @@ impl LoginReport {
             let mut client = ControllerClient::new(channel.await.ok()?);
             Some(client.check_logins(CheckLoginsRequest { cluster_id }).await)
         };
-        match timeout_at(deadline, call).await.ok().flatten() {
-            Some(Ok(reply)) => return reply.into_inner(),
-            // Ottla 0.3.0 tries no logins, and a rolling upgrade must be able to stop its nodes.
-            Some(Err(status)) if status.code() == Code::Unimplemented => {}
-            Some(Err(_)) | None => {
-                let what = format!("the logins of {}: {own} got no report", controller.node);
-                report.add_unchecked(own, controller.node, what);
-            }
+        if let Ok(Some(Ok(reply))) = timeout_at(deadline, call).await {
+            return reply.into_inner();
         }
+        let what = format!("the logins of {}: {own} got no report", controller.node);
+        report.add_unchecked(own, controller.node, what);
         report
     }
 

@@ -37,7 +37,7 @@ impl TryFrom<proto::Probes> for Probes {
         let mut measured = Probes {
             shards: convert::required(message.shards, "shards")?.into(),
             load: NodeLoad {
-                network_bytes: work(message.network_bytes),
+                network_bytes: work(message.network_bytes)?,
                 cpu_ms_per_s: message.cpu_ms_per_s,
                 runnable_ms_per_s: message.runnable_ms_per_s,
             },
@@ -49,8 +49,8 @@ impl TryFrom<proto::Probes> for Probes {
                 path: disk.path,
                 reading: convert::required(disk.reading, "reading")?.into(),
                 load: DiskLoad {
-                    bytes: work(disk.transferred_bytes),
-                    operations: work(disk.operations),
+                    bytes: work(disk.transferred_bytes)?,
+                    operations: work(disk.operations)?,
                 },
             });
         }
@@ -121,9 +121,8 @@ impl From<Work> for probes::Work {
     }
 }
 
-/// Decodes a work rate. A broker of release 0.3.0 reports none, which counts as zero.
-fn work(message: Option<probes::Work>) -> Work {
-    message.map_or_else(Work::default, |work| Work {
+fn work(message: Option<probes::Work>) -> Result<Work, Malformed> {
+    convert::required(message, "work").map(|work| Work {
         per_s: work.per_s,
         baseline_per_s: work.baseline_per_s,
     })

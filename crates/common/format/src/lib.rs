@@ -42,7 +42,6 @@ pub const MEMBERS: Format = Format::new(b"MBRS", Level::V1);
 pub const PAGE_LOGS: Format = Format::new(b"PAGE", Level::V1);
 pub const PRODUCERS: Format = Format::new(b"PROD", Level::V1);
 pub const READDED: Format = Format::new(b"READ", Level::V1);
-pub const RECENT_HIGH_WATERMARKS: Format = Format::new(b"HWMS", Level::V3);
 pub const RECENT_HIGH_WATERMARKS_V4: Format = Format::new(b"HWM4", Level::V4);
 pub const RECOVERY_FLOOR: Format = Format::new(b"FLOR", Level::V1);
 pub const REGISTRATION: Format = Format::new(b"REGN", Level::V1);

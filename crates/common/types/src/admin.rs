@@ -41,6 +41,8 @@ named_enum!(
     /// Whether a promotion waits for the source, and which of the copied records it keeps.
     PromotionMode {
         /// Waits until writes to the source have stopped and all its records are copied.
+        // Early stores of level 2 may have this mode, which also changed the ACLs of the source.
+        #[serde(alias = "BlockWriters")]
         Planned = "planned",
         /// Does not wait for the source. Truncates the copies to the last consistent cut, at which
         /// every transaction is whole or absent.

@@ -16,8 +16,7 @@ impl Level {
     /// The feature's name in the metadata and in Kafka's protocol.
     pub const FEATURE: &str = "ottla.version";
 
-    /// The oldest formats, which stay readable. No cluster runs at this level, but every metadata
-    /// log starts at it.
+    /// The formats of Ottla 0.2.0. Every metadata log starts at this level.
     pub const V1: Level = Level(1);
     /// The formats of Ottla 0.3.0.
     pub const V2: Level = Level(2);
@@ -46,9 +45,9 @@ pub struct Levels {
 }
 
 impl Levels {
-    /// The feature levels that this binary supports by default.
+    /// The feature levels at which this binary runs by default. It migrates a cluster that is below them.
     pub const STABLE: Levels = Levels {
-        min: Level::V2,
+        min: Level::V4,
         max: Level::V5,
     };
     /// What this binary supports with `ottla.unstable.levels.enable`: one level more.
@@ -98,9 +97,8 @@ pub struct UnsupportedLevel {
 impl UnsupportedLevel {
     fn advice(self) -> String {
         match self.level {
-            Level::V1 => {
-                "first upgrade the cluster to Ottla 0.3.0, and finalize level 2 there with \
-                          `ottla cluster upgrade`"
+            level if level < self.supported.min => {
+                "stop every node, and start them all with this version, which migrates the cluster"
                     .to_owned()
             }
             level => format!("start it with a version of Ottla that supports level {level}"),

@@ -1,6 +1,5 @@
 //! Sends calls that repeat several times a second over one long-lived gRPC stream, which saves the
 //! headers and tasks of a new stream per call (docs/internals/metadata.md#streamed-calls).
-//! Controllers serve these streams from feature level 3 on.
 //!
 //! # Invariant
 //! A stream carries one call at a time, and a call that fails or is cancelled ends it. So a

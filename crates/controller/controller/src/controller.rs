@@ -39,6 +39,7 @@ use crate::{
     raft::{Probe, Quorum, QuorumStartError, RaftService, ReplicaKey, StoreError, open_disk},
     service::{ControllerService, proposal_permits},
     sessions::SessionHub,
+    upgrade::OldStore,
 };
 
 pub const STORE_DIRECTORY: &str = "__cluster_metadata";
@@ -115,7 +116,8 @@ struct Parts {
 impl Controller {
     /// Starts a controller that serves `listeners`. Returns once its store is open; it forms or
     /// joins the quorum in the background, see [`ControllerHandle::wait_formed`]. If the store is
-    /// damaged, this first waits until the other voters have a quorum.
+    /// damaged, this first waits until the other voters have a quorum. If it must be migrated, this first
+    /// waits until they all run this version.
     ///
     /// # Errors
     /// The configuration, the threads, the listener or the store are unusable.
@@ -222,8 +224,11 @@ async fn assemble(
     listeners: Vec<ControllerListener>,
     outer: CancellationToken,
 ) -> Result<(Parts, ControllerHandle), StartError> {
-    let incoming = accept_all(listeners)?;
+    let mut incoming = accept_all(listeners)?;
     let store = config.data_dir.join(STORE_DIRECTORY);
+    if let Some(old) = OldStore::read(&store, config.supported_levels) {
+        old.wait(&config, &mut incoming).await;
+    }
     let wiring = match start_quorum(&config, &store, &outer).await {
         Err(StartError::Store(_)) if damaged_store::replace(&config, &store).await? => {
             start_quorum(&config, &store, &outer).await

@@ -21,13 +21,12 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use ottla_metadata::{CommandError, QuorumRecord};
-use ottla_rpc::{convert, raft::IdentifyReply};
-use ottla_types::{BrokerId, Levels};
+use ottla_types::BrokerId;
 
 use crate::{
     cluster::Cluster,
     config::Voter,
-    peers::Peers,
+    peers::{PeerLevels, Peers},
     raft::{Address, Quorum, ReplicaKey},
     relation::Relation,
 };
@@ -206,7 +205,7 @@ impl Formation {
             .level
             .get()
             .max(self.cluster.level.supported.min);
-        if let Err(error) = supported_levels(&reply).check(level) {
+        if let Err(error) = PeerLevels::of(&reply).supported.check(level) {
             return Err(invalid(&error.to_string()));
         }
         let key = ReplicaKey::parse(reply.node_id, &reply.directory_id);
@@ -224,12 +223,5 @@ fn reason(error: CommandError) -> String {
     match error {
         CommandError::VoterUnreachable(reason) | CommandError::InvalidRequest(reason) => reason,
         other => other.to_string(),
-    }
-}
-
-fn supported_levels(reply: &IdentifyReply) -> Levels {
-    Levels {
-        min: convert::level(reply.min_level),
-        max: convert::level(reply.max_level),
     }
 }

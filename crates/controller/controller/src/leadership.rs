@@ -23,7 +23,7 @@ use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, Outcome, RemoteCommand, Restoration,
 };
 use ottla_tasks::{Supervisor, TaskGroup};
-use ottla_types::{Level, TopicId};
+use ottla_types::{Level, Levels, TopicId};
 use uuid::Uuid;
 
 use crate::{
@@ -42,6 +42,8 @@ const RESTORE_LIMIT: Duration = Duration::from_secs(120);
 /// The number of records in each command of a restore. Even records with the largest configs then
 /// stay below the command size limit.
 const RESTORED_RECORDS_MAX: usize = 200;
+/// The pause between two attempts to migrate, each of which logs what prevents it.
+const MIGRATION_BACKOFF: Duration = Duration::from_secs(2);
 /// How often a Raft leader checks whether it still has a majority, while the majority's response is
 /// late.
 const CHECK: Duration = Duration::from_millis(50);
@@ -132,7 +134,7 @@ impl Leadership {
         };
         let steps = async {
             self.bootstrap().await?;
-            self.check_level().await?;
+            self.migrate().await?;
             let activation = Command::Activate { id: Uuid::new_v4() };
             self.quorum.propose(activation, BTreeSet::new()).await?;
             self.publish_static_config().await
@@ -151,18 +153,31 @@ impl Leadership {
         }
     }
 
-    /// Stops this controller if the cluster's feature level is below the supported range. The check
-    /// at startup misses that if the store was empty, or its upgrade was never committed.
-    async fn check_level(&self) -> Result<(), ProposeError> {
-        let level = &self.cluster.level;
-        if level.get() < level.supported.min {
+    /// Raises a cluster that is below the supported levels to the newest level, once every controller
+    /// has answered that it supports it (docs/internals/metadata.md#old-releases).
+    async fn migrate(&self) -> Result<(), ProposeError> {
+        let own = &self.cluster.level;
+        let is_old = || own.get() < own.supported.min;
+        if is_old() {
             // Apply all committed entries first, because one of them may raise the level.
             self.quorum.barrier().await?;
         }
-        level.supported.check(level.get()).map_err(|error| {
-            self.quorum.fail(error.to_string());
-            ProposeError::Stopped(error.to_string())
-        })
+        let level = Levels::STABLE.max;
+        while is_old() {
+            let obstacles = self.formation.obstacles_to(level).await;
+            if obstacles.is_empty() {
+                tracing::info!(from = %own.get(), to = %level, "migrating the cluster");
+                let migration = Command::Migrate { level };
+                self.quorum.propose(migration, BTreeSet::new()).await?;
+            } else {
+                tracing::warn!(
+                    obstacles = obstacles.join("; "),
+                    "the migration waits until every controller runs this version"
+                );
+                tokio::time::sleep(MIGRATION_BACKOFF).await;
+            }
+        }
+        Ok(())
     }
 
     /// Forms the cluster if it is new.

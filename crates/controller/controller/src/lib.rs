@@ -40,6 +40,7 @@ mod replica_key;
 mod service;
 mod sessions;
 mod store_files;
+mod upgrade;
 
 #[cfg(test)]
 mod cluster_tests;
@@ -49,5 +50,6 @@ pub use config::{ConfigError, ControllerConfig, Origin, QuorumTiming, SnapshotPo
 pub use controller::{Controller, STORE_DIRECTORY, StartError};
 pub use handle::{ControllerHandle, ControllerMetrics};
 pub use listener::ControllerListener;
-pub use raft::{RaftTraffic, Role, check_store_level, has_store};
+pub use raft::{RaftTraffic, Role, has_store};
 pub use recovery::{RecoveryError, Survivor, set_store_aside};
+pub use upgrade::OldStore;

@@ -21,6 +21,7 @@ use ottla_rpc::{
     convert,
     login_check::{Node, ReportCache, Target},
     raft::{IdentifyReply, IdentifyRequest, RaftMessage, raft_client::RaftClient},
+    waiting::WaitingService,
 };
 use ottla_types::{BrokerId, Level, Levels};
 
@@ -41,6 +42,37 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// connection counts as evidence that the node's broker is dead (guarantee `fast-failover`), so a
 /// short pause of that machine must not break the connection.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(2_000);
+
+/// How long a controller may take to report its levels.
+const LEVELS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a controller says of `ottla.version`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerLevels {
+    pub(crate) supported: Levels,
+    pub(crate) finalized: Level,
+}
+
+impl PeerLevels {
+    pub(crate) fn of(reply: &IdentifyReply) -> PeerLevels {
+        PeerLevels {
+            supported: Levels {
+                min: convert::level(reply.min_level),
+                max: convert::level(reply.max_level),
+            },
+            finalized: convert::level(reply.finalized_level),
+        }
+    }
+}
+
+/// Says why the controller `id`, which has reported `levels`, may be unable to run at `level`.
+pub(crate) fn obstacle(id: BrokerId, levels: Option<PeerLevels>, level: Level) -> Option<String> {
+    match levels.map(|levels| levels.supported) {
+        Some(supported) if supported.check(level).is_ok() => None,
+        Some(supported) => Some(format!("controller {id} supports {supported}")),
+        None => Some(format!("controller {id} does not respond")),
+    }
+}
 
 /// Returns the address with which a member joined the quorum.
 type MemberAddress = Box<dyn Fn(BrokerId) -> Option<Address> + Send + Sync>;
@@ -121,11 +153,6 @@ impl Peers {
         self.lineage.get().cloned().unwrap_or_default()
     }
 
-    /// Returns whether every controller serves [`crate::call_stream`]s.
-    pub(crate) fn has_call_streams(&self) -> bool {
-        self.level.get() >= Level::V3
-    }
-
     pub(crate) fn relation(&self, peer_lineage: &[u8]) -> Relation {
         Relation::of(&self.lineage(), peer_lineage)
     }
@@ -188,6 +215,14 @@ impl Peers {
         let reply = tokio::time::timeout(limit, client.identify(self.identify_request())).await;
         let reply = reply.map_err(|_| Status::deadline_exceeded("it does not respond"))?;
         Ok(reply?.into_inner())
+    }
+
+    /// Asks a configured controller or a member for its levels. Returns `None` if it does not respond.
+    pub(crate) async fn levels_of(&self, node_id: BrokerId) -> Option<PeerLevels> {
+        let reply = self.identify(&self.address(node_id)?, LEVELS_TIMEOUT).await;
+        let reply = reply.map_or_else(|status| WaitingService::identity_in(&status), Some)?;
+        let is_expected = reply.node_id == node_id.get() && self.same_cluster(&reply.cluster_id);
+        is_expected.then(|| PeerLevels::of(&reply))
     }
 
     /// Returns a raft client for an address, or `None` if the address is invalid.

@@ -98,13 +98,9 @@ async fn ping(
         to_node_id: voter.get(),
         lineage: peers.lineage(),
     };
-    let reply = if peers.has_call_streams() {
-        stream
-            .call(request, |requests| client.pings(requests))
-            .await?
-    } else {
-        client.ping(request).await?
-    };
+    let reply = stream
+        .call(request, |requests| client.pings(requests))
+        .await?;
     report(reply.into_inner()).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 

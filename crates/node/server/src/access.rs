@@ -33,6 +33,8 @@ pub(crate) enum Role {
 pub(crate) struct Access {
     authorizer: Option<Authorizer>,
     role: OnceLock<Role>,
+    /// The users that may log in before `role` is set.
+    stored_users: OnceLock<Arc<ScramUsers>>,
     loaded: AtomicBool,
 }
 
@@ -47,6 +49,11 @@ impl Access {
     /// Starts using the metadata of a role that has just started.
     pub(crate) fn attach(&self, role: Role) {
         self.role.get_or_init(|| role);
+    }
+
+    /// Lets other nodes log in as these `users` while the role waits for those nodes before it starts.
+    pub(crate) fn use_until_attached(&self, users: Arc<ScramUsers>) {
+        self.stored_users.get_or_init(|| users);
     }
 
     /// Returns whether the metadata has caught up at least once. It then stays in use, also during
@@ -163,6 +170,7 @@ impl Access {
 impl PeerAccess for Access {
     fn scram_users(&self) -> Option<Arc<ScramUsers>> {
         self.read(|image| Arc::clone(&image.scram))
+            .or_else(|| self.stored_users.get().cloned())
     }
 
     fn is_loaded(&self) -> bool {

@@ -268,6 +268,10 @@ impl Node {
         preflight.label_new_store().await;
         preflight.restrict_store();
         quorum::record_new(&self.config).await?;
+        if let Some(old) = preflight.old_store() {
+            let users = Arc::clone(&old.image().scram);
+            self.peers.controller.use_until_attached(users);
+        }
         let started = Controller::start(config, listeners, CancellationToken::new()).await;
         let controller = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
         self.peers

@@ -13,7 +13,7 @@ use std::{
 
 use ottla_broker::{BrokerConfig, check_cluster};
 use ottla_config::{QuorumConfig, ServerConfig};
-use ottla_controller::{ControllerHandle, STORE_DIRECTORY, check_store_level, has_store};
+use ottla_controller::{ControllerHandle, OldStore, STORE_DIRECTORY, has_store};
 use ottla_metadata::CommandError;
 use ottla_storage::{DirOwner, JournalVolume, LogDirError, MetaError, OsFiles, check_formats};
 use ottla_types::{BrokerId, Levels, with_causes};
@@ -81,12 +81,6 @@ impl Preflight {
             return Ok(found);
         }
         found.store_owner = found.check_dir(&store, "LOCK")?;
-        check_store_level(&store, found.supported_levels).map_err(|error| {
-            ExitReason::Start(format!(
-                "directory {} cannot be used: {error}; nothing was changed",
-                store.display()
-            ))
-        })?;
         // The `meta.properties` in `metadata.log.dir` matters only until the controller's store has
         // its own cluster id.
         let is_new = !has_store(&store);
@@ -214,6 +208,11 @@ impl Preflight {
         )
         .await;
         checked.map_err(|error| rejected(&error))
+    }
+
+    /// Reads the controller's store if it must be migrated.
+    pub(crate) fn old_store(&self) -> Option<OldStore> {
+        OldStore::read(&self.store, self.supported_levels)
     }
 
     /// Writes the node id to the `meta.properties` of a new controller store, before the store is

@@ -29,7 +29,7 @@ const SERDE_CRATES: [&str; 11] = [
 ];
 /// The paths in which constants of a type define formats: kinds of files, their names, the store's
 /// keys, and the types and versions of coordinator records.
-const CONSTANTS: [(&str, &str); 14] = [
+const CONSTANTS: [(&str, &str); 15] = [
     ("bucket/src/names.rs", "&str"),
     ("format/", "Format"),
     ("format/", "&str"),
@@ -37,6 +37,7 @@ const CONSTANTS: [(&str, &str); 14] = [
     ("storage/src/files/names.rs", "&str"),
     ("storage/src/journal", "&str"),
     ("storage/src/log_dir", "&str"),
+    ("storage/src/upgrade", "&str"),
     ("storage/src/files/meta.rs", "&str"),
     ("storage/src/dir_state/probe.rs", "&str"),
     ("controller/src/raft/layout.rs", "&[u8]"),

@@ -181,9 +181,6 @@ impl Mix {
         let conflicts = [
             self.has(Feature::HarmlessFaults)
                 && (!self.has_only_harmless_faults() || self.has(Feature::PageMode)),
-            // Below feature level 4, a log that cannot be used counts as damaged.
-            self.has(FaultKind::Upgrade)
-                && (self.has(FaultKind::ThinVolume) || self.has(FaultKind::DenyAccess)),
             self.replicas() < 3 && needs_three_replicas,
             self.has(Feature::OneReplica) && (self.has(Feature::TwoReplicas) || rewinds_log),
             // With several clusters, only the clients' view is checked, and the procedures already

@@ -13,7 +13,7 @@ use tracing::{error, info, warn};
 
 use ottla_metadata::Image;
 use ottla_storage::{Disposal, JournalVolume, LogDir, LogDirError, OpenedDir};
-use ottla_types::{Level, PartitionId};
+use ottla_types::PartitionId;
 
 use super::{Parts, StartError};
 use crate::{
@@ -162,13 +162,11 @@ impl Parts {
             .ok()
     }
 
-    /// Returns whether a disk that the broker has used is absent or has failed. Below feature level 4,
-    /// a log has marker files that show the same.
+    /// Returns whether a disk that the broker has used is absent or has failed.
     pub(super) fn lacks_a_journal(&self, image: &Image) -> bool {
         let own = image.broker(self.shared.config.broker_id);
         let is_absent = own.is_some_and(|own| !own.former_directory_ids.is_empty());
-        image.level() >= Level::V4
-            && (is_absent || self.disks.iter().any(|disk| disk.log_dir.failed()))
+        is_absent || self.disks.iter().any(|disk| disk.log_dir.failed())
     }
 
     /// Leaves at most one log of each partition in `held`, and keeps the duplicates as strays.

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use ottla_events::{Kind, Severity};
 use ottla_metadata::{Command, ConfigResource, DirectoryEpoch, Image, Registration};
 use ottla_storage::{LogDir, LogDirError};
-use ottla_types::{Level, PartitionId};
+use ottla_types::PartitionId;
 
 use super::Parts;
 use crate::{
@@ -101,6 +101,9 @@ impl Parts {
             ..
         } = &*self.shared;
         if recovered.disks == 0 {
+            LogDir::migrate(&Vec::from_iter(
+                self.disks.iter().map(|disk| &*disk.log_dir),
+            ))?;
             hand_over_journals(&self.disks)?;
         }
         self.disks[recovered.disks..].iter().try_for_each(|disk| {
@@ -260,11 +263,11 @@ impl Parts {
             let may_be_moved = !log_dir.failed() && !log_dir.has_record_of(topic, id);
             let may_lack_entries = recovered.incomplete_journals.contains(&disk)
                 || (may_be_moved && self.lacks_a_journal(image));
-            if image.level() >= Level::V4 && !may_lack_entries {
+            if may_lack_entries {
+                damaged.push(id);
+            } else {
                 self.shared.unopened_logs.insert(id, disk);
                 unknown.push(id);
-            } else {
-                damaged.push(id);
             }
         }
         let controller_client = &self.shared.controller_client;
@@ -337,8 +340,7 @@ impl Parts {
                 && !inherited.undeleted
                 && inherited.imported_from.is_none()
         });
-        image.level() >= Level::V3
-            && has_all_disks
+        has_all_disks
             && began_empty
             && self
                 .disks

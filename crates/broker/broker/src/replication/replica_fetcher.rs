@@ -32,12 +32,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use ottla_rpc::{
-    block::{Encoding, Progress},
+    block::Progress,
     replication::{FollowerMessage, Hello, LeaderMessage, Subscribe},
     stream::{HTTP2_FRAME_BYTES_MAX, Messages, replicate},
 };
 use ottla_tasks::{Backoff, RepeatedFailure, Task, TaskGroup, next_tick};
-use ottla_types::{BrokerId, Level, with_causes};
+use ottla_types::{BrokerId, with_causes};
 
 use crate::{
     mailbox::{FrameInput, Input, Router},
@@ -285,11 +285,6 @@ impl Fetchers {
             leader_incarnation: broker.incarnation,
             cluster_id: image.cluster_id.clone().unwrap_or_default(),
             broker_epoch: epoch,
-            encoding: if image.level() >= Level::V3 {
-                Encoding::Blocks
-            } else {
-                Encoding::Messages
-            },
         })
     }
 
@@ -351,7 +346,7 @@ impl Fetchers {
         kind: u32,
         target: &Target,
     ) -> Result<(), StreamError> {
-        let out = Arc::new(SendQueue::new(kind, target.encoding));
+        let out = Arc::new(SendQueue::new(kind));
         let hello = self.hello(connection.leader, kind, target);
         out.with(|outbound| outbound.hello = Some(hello));
         let outbound = futures::stream::unfold(Arc::clone(&out), |out| async move {
@@ -407,7 +402,7 @@ impl Fetchers {
             follower_broker_epoch: target.broker_epoch,
             leader_id: leader.get(),
             lane: kind,
-            blocks: target.encoding == Encoding::Blocks,
+            blocks: true,
         }
     }
 
@@ -471,7 +466,6 @@ struct Target {
     leader_incarnation: uuid::Uuid,
     cluster_id: String,
     broker_epoch: i64,
-    encoding: Encoding,
 }
 
 /// Guard for a connected replica stream. Dropping it closes the send queue and notifies the shards.

@@ -27,7 +27,7 @@ use ottla_controller_client::MetadataCache;
 use ottla_partition::{AckInput, SubscribeInput};
 use ottla_replication::FollowerReport;
 use ottla_rpc::{
-    block::{Encoding, Progress},
+    block::Progress,
     convert,
     replication::{FollowerMessage, Hello, LeaderMessage, Subscribe},
     stream::{Messages, Replicate},
@@ -137,11 +137,6 @@ impl FollowerStreams {
                 replication.replication_window_bytes
             } else {
                 self.config.catch_up_window_bytes
-            },
-            encoding: if hello.blocks {
-                Encoding::Blocks
-            } else {
-                Encoding::Messages
             },
             offsets_interval: if replication.is_rack_aware {
                 SERVING_OFFSETS_INTERVAL

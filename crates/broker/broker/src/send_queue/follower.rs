@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use ottla_replication::IndexMap;
 use ottla_rpc::{
-    block::{Encoding, Progress},
+    block::Progress,
     replication::{FollowerMessage, Hello, Subscribe},
 };
 use ottla_types::PartitionId;
@@ -32,7 +32,6 @@ pub(crate) struct Outbound {
 pub(crate) struct SendQueue {
     /// Whether this is the live stream, which also carries acknowledgements.
     is_live: bool,
-    encoding: Encoding,
     /// The bytes of flow-control credit to return with the next message.
     credit: AtomicU64,
     outbound: Mutex<Outbound>,
@@ -40,10 +39,9 @@ pub(crate) struct SendQueue {
 }
 
 impl SendQueue {
-    pub(crate) fn new(kind: u32, encoding: Encoding) -> SendQueue {
+    pub(crate) fn new(kind: u32) -> SendQueue {
         SendQueue {
             is_live: kind == super::LIVE_STREAM,
-            encoding,
             credit: AtomicU64::new(0),
             outbound: Mutex::default(),
             notify: Notify::new(),
@@ -94,7 +92,7 @@ impl SendQueue {
             hello: outbound.hello.take(),
             subscribe: std::mem::take(&mut outbound.subscribes),
             credit_bytes,
-            ..FollowerMessage::with_progress(self.encoding, acks)
+            ..FollowerMessage::with_progress(acks)
         })
     }
 }

@@ -38,8 +38,6 @@ const LOG_START_PREFIX: &str = "log-start-";
 const LOG_ACTIVE_PREFIX: &str = "log-active-";
 /// Prefix of the journal's files with blocks, at every feature level.
 pub(crate) const JOURNAL_PREFIX: &str = "ottla-journal.";
-/// Part of the name of a journal marker file, which feature levels 2 and 3 have.
-pub(crate) const MARKER_INFIX: &str = "journal.";
 
 /// Kafka's metadata log, which `kafka-storage.sh format` may create. Not a partition.
 pub(crate) const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";

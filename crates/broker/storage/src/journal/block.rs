@@ -58,15 +58,15 @@ pub(super) enum NewEntry<'a> {
 
 /// Batches that were read from the journal, and their place in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct StoredBatches {
+pub(crate) struct StoredBatches {
     /// The base offset of the segment.
-    pub(super) segment: Offset,
-    pub(super) position: u64,
+    pub(crate) segment: Offset,
+    pub(crate) position: u64,
     /// The leader epoch of the first batch, as in its header.
-    pub(super) leader_epoch: i32,
-    pub(super) first_offset: Offset,
-    pub(super) end_offset: Offset,
-    pub(super) bytes: Bytes,
+    pub(crate) leader_epoch: i32,
+    pub(crate) first_offset: Offset,
+    pub(crate) end_offset: Offset,
+    pub(crate) bytes: Bytes,
 }
 
 /// An intact block that was read from a journal file.
@@ -182,7 +182,7 @@ pub(super) fn decode(journal_id: u64, file: &Bytes) -> impl Iterator<Item = Bloc
 }
 
 /// Returns what follows the journal id and the length in each intact block of this format.
-pub(super) fn bodies(journal_id: u64, file: &Bytes, format: Format) -> impl Iterator<Item = Bytes> {
+pub(crate) fn bodies(journal_id: u64, file: &Bytes, format: Format) -> impl Iterator<Item = Bytes> {
     let body_at = move |position: usize| {
         let block = &file[position..];
         let mut frame = block.get(ENVELOPE_BYTES..FRAME_BYTES)?;

@@ -205,7 +205,7 @@ impl ControlFile {
     /// Durably removes the files of all other journals from `dir`.
     pub(super) fn remove_others(&self, dir: &DirState) -> Result<(), DiskError> {
         let is_other = |entry: &Entry| match Control::parse(&entry.name) {
-            Some(control) => !self.exists() || control != self.current,
+            Some(control) => control != self.current,
             None => FileName::parse(&entry.name).is_some(),
         };
         let others = Vec::from_iter(list(dir)?.into_iter().filter(is_other));

@@ -9,7 +9,6 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_format::JOURNAL_BLOCK_V4;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{MonotonicMs, PartitionId};
 
@@ -49,7 +48,7 @@ impl Journal {
         self.finish_recovery_with(control)?;
         let location = control.current().location;
         if self.has_lost_a_file(control, now)
-            || (control.exists() && location != self.best_location())
+            || location != self.best_location()
             || self.state.lock().phase == Phase::Stopped
         {
             return self.replace(control).map(|()| true);
@@ -94,9 +93,7 @@ impl Journal {
         let next_block = self.state.lock().next_block;
         let next_id = control.current().journal_id.wrapping_add(1);
         let next = Control::empty(next_id, next_block, self.best_location());
-        if control.exists() || self.dir.level() >= JOURNAL_BLOCK_V4.level {
-            control.record(&self.dir, next)?;
-        }
+        control.record(&self.dir, next)?;
         control.remove_others(&self.dir)?;
         if let Some(dir) = self.working_volume().map(|volume| &volume.share.dir) {
             match control.remove_others(dir) {
@@ -289,10 +286,7 @@ impl Journal {
         };
         let has_run_out = state.free.is_empty() && state.used.len() >= SPARE_FILES;
         drop(state);
-        if !is_needed
-            || self.dir.level() < JOURNAL_BLOCK_V4.level
-            || current.files >= config.files_max
-        {
+        if !is_needed || current.files >= config.files_max {
             return Ok(false);
         }
         let space = dir.files.space(&dir.path);

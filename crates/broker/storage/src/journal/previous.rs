@@ -128,12 +128,12 @@ impl StoredLog {
 }
 
 /// The contents of a journal file, with zeros for the pages that cannot be read.
-pub(super) struct FileContents {
-    pub(super) bytes: Bytes,
-    pub(super) is_readable: bool,
+pub(crate) struct FileContents {
+    pub(crate) bytes: Bytes,
+    pub(crate) is_readable: bool,
 }
 
-pub(super) fn read_file(dir: &DirState, path: &Path) -> Result<FileContents, DiskError> {
+pub(crate) fn read_file(dir: &DirState, path: &Path) -> Result<FileContents, DiskError> {
     let read = || -> io::Result<FileContents> {
         let file = dir.files.open(path, Access::Read)?;
         let size = usize::try_from(file.size()?).unwrap_or(usize::MAX);

@@ -14,7 +14,6 @@ use ottla_types::{Offset, PartitionId};
 
 use super::block::StoredBatches;
 use super::control::{self, ControlFile, FileName};
-use super::legacy::{self, LegacyJournals};
 use super::previous::{Previous, StoredLog};
 use super::{Journal, Phase, kept, replay};
 use crate::dir_state::{DirState, check_partition_read};
@@ -41,7 +40,6 @@ struct Found {
     kept: BTreeMap<PartitionId, Vec<PathBuf>>,
     /// Whether such strays were created or removed since [`Journal::take_stray_changes`].
     has_changed_strays: bool,
-    legacy: LegacyJournals,
 }
 
 /// The result of replaying the journal into one log.
@@ -55,7 +53,6 @@ pub(crate) struct Replayed {
     pub(crate) may_have_gaps: bool,
     /// The entries that did not fit the log.
     unplaced: Vec<StoredBatches>,
-    has_legacy_markers: bool,
 }
 
 impl Replayed {
@@ -82,7 +79,7 @@ impl Recovery {
 
 impl Journal {
     /// Writes the journaled batches of the log `id` to its segments in `dir`, and syncs them. Call
-    /// [`Journal::on_recovered`] before the log changes.
+    /// [`Journal::claim`] before the log changes.
     pub(crate) fn replay(&self, dir: &Path, id: PartitionId) -> Result<Replayed, DiskError> {
         // The segments have the batches of this process already, but a new `Log` would not know
         // that they have entries.
@@ -92,16 +89,11 @@ impl Journal {
         let is_incomplete = found.previous.is_incomplete;
         let stored = found.entries_of(state, id)?;
         drop(found);
-        let files = check_partition_read("list", dir, state.files.list(dir))?;
-        let has_legacy_markers = files.iter().any(legacy::is_marker);
-        if stored.is_none() && !has_legacy_markers && !is_incomplete {
+        if stored.is_none() && !is_incomplete {
             return Ok(Replayed::default());
         }
-        let mut log = stored.unwrap_or_default();
-        if has_legacy_markers {
-            let entries = self.found()?.legacy.entries_of(state, dir, &files)?;
-            log.batches.extend(entries);
-        }
+        let files = check_partition_read("list", dir, state.files.list(dir))?;
+        let log = stored.unwrap_or_default();
         let ends = log.batches.iter().map(|entry| entry.end_offset);
         let end_offset = ends.fold(log.durable_end, Offset::max);
         let unplaced = replay::write_to_segments(state, dir, &files, log.batches)?;
@@ -111,25 +103,11 @@ impl Journal {
             durable_end: log.durable_end,
             may_have_gaps: is_incomplete || log.has_lost_entries || unplaced.iter().any(is_durable),
             unplaced,
-            has_legacy_markers,
         })
     }
 
-    /// Records that the log in `dir` has all that `replayed` could give it, and is marked as damaged
-    /// if that was too little.
-    pub(crate) fn on_recovered(
-        &self,
-        dir: &Path,
-        id: PartitionId,
-        replayed: &Replayed,
-    ) -> Result<(), DiskError> {
-        if replayed.has_legacy_markers {
-            legacy::remove_markers(&self.dir, dir)?;
-        }
-        self.claim(id)
-    }
-
-    /// Gives up the entries that earlier processes have left for the log `id`.
+    /// Gives up the entries that earlier processes have left for the log `id`. That log must have them
+    /// all, or be marked as damaged.
     pub(crate) fn claim(&self, id: PartitionId) -> Result<(), DiskError> {
         let state = &self.dir;
         let mut found = self.found()?;
@@ -184,26 +162,6 @@ impl Journal {
         Ok(())
     }
 
-    pub(crate) fn has_legacy_files(&self) -> Result<bool, DiskError> {
-        Ok(!self.found()?.legacy.is_empty())
-    }
-
-    /// Replays a journal in the old format into the log in `dir`, which is in the log directory
-    /// `other`, if the log has markers of that journal.
-    pub(crate) fn replay_legacy_into(&self, other: &DirState, dir: &Path) -> Result<(), DiskError> {
-        let found = self.found()?;
-        if found.legacy.is_empty() {
-            return Ok(());
-        }
-        let files = check_partition_read("list", dir, other.files.list(dir))?;
-        if found.legacy.has_marker_among(&files) {
-            let entries = found.legacy.entries_of(other, dir, &files)?;
-            replay::write_to_segments(other, dir, &files, entries)?;
-            legacy::remove_markers(other, dir)?;
-        }
-        Ok(())
-    }
-
     /// Keeps the entries that no log has claimed, and starts this process's journal. Does nothing if
     /// that has happened before.
     pub(crate) fn finish_recovery(&self) -> Result<(), DiskError> {
@@ -226,9 +184,6 @@ impl Journal {
                     "the journal has records of a log that was not opened, see `ottla stray list`");
                 found.claimed.insert(id);
             }
-        }
-        if legacy::remove_unless_needed(&self.dir)? {
-            found.legacy = LegacyJournals::default();
         }
         self.start_next(control)?;
         found.previous = Previous::default();
@@ -289,7 +244,6 @@ impl Found {
             claimed: BTreeSet::new(),
             kept,
             has_changed_strays: false,
-            legacy: LegacyJournals::read(state, &entries)?,
         })
     }
 

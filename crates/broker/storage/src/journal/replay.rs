@@ -32,7 +32,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 ///
 /// Batches that the segment already has are written again: after a failed fsync, Linux shows cached
 /// pages that never reached the disk (guarantee `disk-failure-isolation`).
-pub(super) fn write_to_segments(
+pub(crate) fn write_to_segments(
     state: &DirState,
     dir: &Path,
     entries: &[Entry],

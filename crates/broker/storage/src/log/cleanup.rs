@@ -338,7 +338,7 @@ impl Log {
         high_watermark: Offset,
     ) -> Result<CleanerMarks, DiskError> {
         self.marks_file().reconcile_with(batches)?;
-        let marks = self.cleaner_marks().at_level(self.shared.state.level());
+        let marks = self.cleaner_marks();
         let purged = marks.purged.min(marks.clean.max(high_watermark));
         Ok(CleanerMarks { purged, ..marks })
     }

@@ -259,17 +259,6 @@ impl Log {
         self.derived.lacks_segment_list() && self.producers.newest_snapshot().is_some()
     }
 
-    /// Lets the next flush write the segment list if it is missing, as in a log that has been idle
-    /// since an upgrade. Returns whether it is missing.
-    pub fn queue_missing_segment_list(&mut self) -> bool {
-        let is_missing = self.needs_segment_list();
-        if is_missing {
-            // A flush writes the list together with a snapshot.
-            self.producers.queue_snapshot(&self.segments);
-        }
-        is_missing
-    }
-
     /// Returns how many truncations have begun since the log was opened. The number wraps.
     #[inline]
     pub fn truncations(&self) -> u32 {

@@ -148,7 +148,7 @@ impl OpenLog {
         let mut recovered = recover_segments(&self, &listing)?;
         self.check_end(&mut recovered, &listing)?;
         self.quarantine_unplaced(&replayed, &recovered)?;
-        self.journal.on_recovered(&self.dir, self.id, &replayed)?;
+        self.journal.claim(self.id)?;
         let recovery = Recovery {
             created: self.created,
             damaged_below_durable: listing.damaged || recovered.damaged,
@@ -402,7 +402,7 @@ impl OpenLog {
         // If it was lost, it must say again whether the log has compaction marks.
         let is_list_outdated = listing.listed.epochs_end > log_end_offset
             || log.needs_segment_list()
-            || (log.shared.must_list_cleaner_marks() && !listing.listed.has_cleaner_marks);
+            || (log.shared.has_cleaner_marks() && !listing.listed.has_cleaner_marks);
         if is_list_outdated {
             log.derived.clear_segment_list(&log.shared)?;
         }

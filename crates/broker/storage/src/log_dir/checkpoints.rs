@@ -14,8 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::MutexGuard;
 
-use ottla_format::CHECKPOINT;
-use ottla_types::{Level, Offset, PartitionId, PartitionIndex, StrayKind, TopicId};
+use ottla_types::{Offset, PartitionId, PartitionIndex, StrayKind, TopicId};
 
 use super::{Key, LogDir, checkpoint_copy, page_logs};
 use crate::dir_state::{ClampedOffsets, DirState, Submitted};
@@ -277,9 +276,7 @@ impl LogDir {
     /// Returns whether a partition is known to have had no record in this log directory, or was
     /// deleted from it. Call it at startup, for a partition without a directory.
     pub fn was_never_written(&self, id: PartitionId) -> bool {
-        // Below feature level 3, new logs are not recorded, so nothing proves that a log was never
-        // written.
-        self.level() >= Level::V3
+        !crate::upgrade::lacks_records(self.level())
             && !self.failed()
             && self.stray_count_of(StrayKind::WholeLog) == 0
             && !self.with_soft_deleted(|logs| logs.contains_key(&id))
@@ -374,10 +371,8 @@ impl LogDir {
             flushed,
             ..
         } = &*checkpoints;
-        if self.level() >= CHECKPOINT.level {
-            let copy = checkpoint_copy::encode(recovery_points, high_watermarks, flushed);
-            files.push((checkpoint_copy::FILE, copy));
-        }
+        let copy = checkpoint_copy::encode(recovery_points, high_watermarks, flushed);
+        files.push((checkpoint_copy::FILE, copy));
         let checkpointed = checkpoints.high_watermarks_by_id();
         drop(checkpoints);
 

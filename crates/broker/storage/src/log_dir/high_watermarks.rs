@@ -4,8 +4,8 @@
 //!
 //! Two files are overwritten alternately, so that a torn write leaves the other file intact. Each
 //! file holds a list of entries, padded with zeros to a whole page. An entry is a topic id (16
-//! bytes), a partition (`i32`), an offset (`i64`) and, from feature level 4 on, the leader epoch of
-//! the record before that offset (`i32`), or -2 if the records below the offset may be unflushed.
+//! bytes), a partition (`i32`), an offset (`i64`) and the leader epoch of the record before that
+//! offset (`i32`), or -2 if the records below the offset may be unflushed.
 //!
 //! # Invariant (guarantee `safe-truncation`)
 //! The records below a saved offset with a leader epoch are committed and flushed. Like a
@@ -19,8 +19,8 @@ use bytes::{Buf, BufMut};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use ottla_format::{Format, HEADER_BYTES, RECENT_HIGH_WATERMARKS, RECENT_HIGH_WATERMARKS_V4};
-use ottla_types::{LeaderEpoch, Level, Offset, PartitionId, PartitionIndex, TopicId};
+use ottla_format::{HEADER_BYTES, RECENT_HIGH_WATERMARKS_V4};
+use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 
 use super::{LogDir, PartitionOffsets};
 use crate::dir_state::{DirState, LiveOffsets};
@@ -57,8 +57,8 @@ struct Saved {
 
 #[derive(Clone, Debug)]
 enum Origin {
-    /// A log with committed records that are not flushed, or a file of feature level 3. The offset may be
-    /// above the flushed records, or from before a truncation, so it only decides the kind of a stray.
+    /// A log with committed records that are not flushed. The offset may be above the flushed
+    /// records, or from before a truncation, so it only decides the kind of a stray.
     Unflushed,
     /// A file, for a log that is not open yet.
     File,
@@ -163,12 +163,9 @@ impl RecentHighWatermarks {
     }
 
     fn write(&self, state: &DirState, files: &mut FileState) -> Result<(), DiskError> {
-        let Some(format) = format_at(state.level()) else {
-            return Ok(());
-        };
         let entries = self.entries.lock();
         let has_entries = !entries.is_empty();
-        let bytes = encode(format, &entries);
+        let bytes = encode(&entries);
         drop(entries);
 
         state.ensure_online()?;
@@ -205,16 +202,16 @@ impl Saved {
 
 impl LogDir {
     /// Returns the last high watermark that was saved for a log, or zero if the log's checkpoint is
-    /// at least as recent. Returns `None` below the feature level that saves high watermarks. Does
-    /// not access the disk.
+    /// at least as recent. Returns `None` if the last process may have crashed without saving it.
+    /// Does not access the disk.
     pub fn saved_high_watermark(&self, id: PartitionId) -> Option<Offset> {
         let entries = self.high_watermarks.entries.lock();
         let saved = entries.get(&id).map(|saved| saved.end.offset);
-        format_at(self.level()).map(|_| saved.unwrap_or_default())
+        saved.or((!self.lacks_high_watermarks).then_some(Offset::ZERO))
     }
 
-    /// Makes the high watermarks of these open logs durable, if the feature level allows it. Those of
-    /// logs with fsync are capped at the flushed offset. Blocks.
+    /// Makes the high watermarks of these open logs durable. Those of logs with fsync are capped at the
+    /// flushed offset. Blocks.
     ///
     /// # Errors
     /// Fails if the file cannot be written. The next call saves these offsets too.
@@ -239,39 +236,26 @@ impl LogDir {
     }
 }
 
-/// Returns the format that is written at `level`, if any.
-fn format_at(level: Level) -> Option<Format> {
-    let formats = [RECENT_HIGH_WATERMARKS_V4, RECENT_HIGH_WATERMARKS];
-    formats.into_iter().find(|format| format.level <= level)
-}
-
-fn encode(format: Format, entries: &BTreeMap<PartitionId, Saved>) -> Vec<u8> {
-    let has_epochs = format == RECENT_HIGH_WATERMARKS_V4;
+fn encode(entries: &BTreeMap<PartitionId, Saved>) -> Vec<u8> {
     let mut file = vec![0; HEADER_BYTES];
     for (id, saved) in entries {
         file.put_u128(id.topic_id.uuid().as_u128());
         file.put_i32(id.partition.get());
         file.put_i64(saved.end.offset.get());
-        if has_epochs {
-            file.put_i32(match saved.origin {
-                Origin::Unflushed => UNFLUSHED,
-                Origin::File | Origin::Log(..) => saved.end.epoch.map_or(-1, LeaderEpoch::get),
-            });
-        }
+        file.put_i32(match saved.origin {
+            Origin::Unflushed => UNFLUSHED,
+            Origin::File | Origin::Log(..) => saved.end.epoch.map_or(-1, LeaderEpoch::get),
+        });
     }
     // While the size stays the same, a sync need not update the file system's metadata.
     file.resize(file.len().next_multiple_of(PAGE_BYTES), 0);
-    format.seal_in_place(&mut file);
+    RECENT_HIGH_WATERMARKS_V4.seal_in_place(&mut file);
     file
 }
 
 /// Returns `None` if the file is missing, torn or corrupt.
 fn decode(file: &[u8]) -> Option<Vec<(PartitionId, Saved)>> {
-    let with_epochs = RECENT_HIGH_WATERMARKS_V4.open(file);
-    let has_epochs = with_epochs.is_ok();
-    let mut body = with_epochs
-        .or_else(|_| RECENT_HIGH_WATERMARKS.open(file))
-        .ok()?;
+    let mut body = RECENT_HIGH_WATERMARKS_V4.open(file).ok()?;
     // The zero padding at the end of the file is no topic id.
     let take_entry = || {
         let id = PartitionId {
@@ -279,11 +263,7 @@ fn decode(file: &[u8]) -> Option<Vec<(PartitionId, Saved)>> {
             partition: PartitionIndex(body.try_get_i32().ok()?),
         };
         let offset = Offset::new(body.try_get_i64().ok()?)?;
-        let epoch = if has_epochs {
-            body.try_get_i32().ok()?
-        } else {
-            UNFLUSHED
-        };
+        let epoch = body.try_get_i32().ok()?;
         let origin = if epoch == UNFLUSHED {
             Origin::Unflushed
         } else {
@@ -312,16 +292,11 @@ mod tests {
         };
         let origin = Origin::File;
         let entries = [(id, Saved { end, origin })].into();
-        for (format, entry_bytes) in [
-            (RECENT_HIGH_WATERMARKS, 28),
-            (RECENT_HIGH_WATERMARKS_V4, 32),
-        ] {
-            let file = encode(format, &entries);
-            let without_padding = &file[..HEADER_BYTES + entry_bytes];
-            ottla_golden::check_bytes(format.level, "ottla-high-watermarks", without_padding);
-            let (_, saved) = &decode(&file).unwrap()[0];
-            assert_eq!(saved.end.offset, end.offset);
-            assert_eq!(saved.is_reliable(), format.level == Level::V4);
-        }
+        let file = encode(&entries);
+        let level = RECENT_HIGH_WATERMARKS_V4.level;
+        ottla_golden::check_bytes(level, "ottla-high-watermarks", &file[..HEADER_BYTES + 32]);
+        let (_, saved) = &decode(&file).unwrap()[0];
+        assert_eq!(saved.end, end);
+        assert!(saved.is_reliable());
     }
 }

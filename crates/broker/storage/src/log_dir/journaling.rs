@@ -138,7 +138,7 @@ impl LogDir {
         if self.journal.is_incomplete()? {
             logs.extend(&self.checkpoints.lock().written_before);
         }
-        if logs.is_empty() && !self.journal.has_legacy_files()? {
+        if logs.is_empty() {
             return Ok(());
         }
         let own = BTreeSet::from_iter(self.list_partitions()?.into_iter().map(|(_, id)| id));
@@ -163,11 +163,10 @@ impl LogDir {
     ) -> Result<Vec<PartitionId>, LogDirError> {
         let mut handed = Vec::new();
         for (topic, id) in other.list_partitions()? {
-            let dir = other.partition_path(&topic, id.partition);
-            self.journal.replay_legacy_into(&other.state, &dir)?;
             // If both directories have a record of the log, then each has a log of its own.
             if logs.contains(&id) && !(own.contains(&id) && other.has_record_of(&topic, id)) {
                 if self.journal.is_incomplete()? {
+                    let dir = other.partition_path(&topic, id.partition);
                     other.state.mark_end_as_damaged(&dir)?;
                 }
                 self.journal.copy_entries(id, &other.journal)?;

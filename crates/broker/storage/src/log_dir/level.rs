@@ -3,26 +3,32 @@
 //! # Invariants
 //! * [`check_formats`] runs before anything is written. It refuses a directory with a file of a
 //!   newer feature level, so code that later cannot parse a file may treat it as corrupt.
-//! * A file of some feature level is written only once [`LogDir::level`] has reached that level.
+//! * A file of a feature level above the lowest supported one is written only once [`LogDir::level`]
+//!   has reached that level.
 
 use std::path::Path;
 
-use ottla_format::{
-    FORMAT_LEVEL_MAX, HEADER_BYTES, JOURNAL_BLOCK_V4, LEVEL_FILE, level_file, level_of,
-};
-use ottla_types::{Level, Levels};
+use ottla_format::{FORMAT_LEVEL_MAX, HEADER_BYTES, LEVEL_FILE, level_file, level_of};
+use ottla_types::{Level, Levels, UnsupportedLevel};
 
 use super::LogDir;
 use crate::error::{DiskError, ForeignFile};
 use crate::files::{Access, Entry, Files, read_full_at};
 use crate::files::{names, parallel};
-
-/// The prefix of both the name and the content of Ottla's own files in development builds before
-/// 0.2.0.
-const UNRELEASED: &str = "ottla-";
+use crate::upgrade;
 
 impl LogDir {
-    /// Returns the highest feature level whose file formats may be written in this directory.
+    /// Converts the files that releases before 0.5.0 have left in a broker's log directories. Call it
+    /// before any log is opened, and only once the cluster runs at a supported feature level.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read or written, unless its directory has failed. The call can be
+    /// repeated.
+    pub fn migrate(dirs: &[&LogDir]) -> Result<(), DiskError> {
+        upgrade::journal::migrate(&Vec::from_iter(dirs.iter().map(|dir| &*dir.state)))
+    }
+
+    /// Returns the feature level that this directory has recorded.
     pub fn level(&self) -> Level {
         self.state.level()
     }
@@ -33,7 +39,7 @@ impl LogDir {
     /// # Errors
     /// Fails if the directory cannot be written. It then keeps its feature level.
     pub fn raise_level(&self, level: Level) -> Result<(), DiskError> {
-        if level >= JOURNAL_BLOCK_V4.level && level > self.level() {
+        if level > self.level() {
             self.journal.create_control_file()?;
         }
         let _one_writer = self.meta.lock();
@@ -49,8 +55,8 @@ impl LogDir {
     /// Checks that no file in a partition directory needs a higher feature level than this log
     /// directory has.
     pub(super) fn check_level_of(&self, dir: &Path) -> Result<(), ForeignFile> {
-        let min = Level::V1;
-        let max = self.level();
+        let min = Levels::STABLE.min;
+        let max = self.level().max(min);
         check_files(&*self.state.files, dir, Levels { min, max }, 0)
     }
 }
@@ -76,8 +82,8 @@ fn check_files(
             check_files(files, &path, supported, depth - 1)?;
         } else if !entry.is_directory && may_have_envelope(&entry.name) {
             let header = read_header(files, &path);
-            if entry.name.starts_with(UNRELEASED) && header.starts_with(UNRELEASED.as_bytes()) {
-                return Err(ForeignFile::Unreleased(path));
+            if upgrade::is_of_first_release(&entry.name, &header) {
+                return Err(ForeignFile::FirstRelease(path));
             }
             // Only the level file may name a feature level above the newest file format. The prefix
             // also matches the temporary file from which the level file is renamed.
@@ -85,14 +91,11 @@ fn check_files(
             if !entry.name.starts_with(LEVEL_FILE) {
                 supported.max = supported.max.min(FORMAT_LEVEL_MAX);
             }
-            // Only the level file can show that a directory is too old, because other files keep
-            // their old formats at newer feature levels.
-            let counts = |level: &Level| *level > supported.max || entry.name == LEVEL_FILE;
-            if let Some(Err(error)) = level_of(&header)
-                .filter(counts)
-                .map(|level| supported.check(level))
-            {
-                return Err(ForeignFile::Level(path, error));
+            if let Some(level) = level_of(&header).filter(|level| *level > supported.max) {
+                return Err(ForeignFile::Level(
+                    path,
+                    UnsupportedLevel { level, supported },
+                ));
             }
         }
         Ok(())
@@ -177,7 +180,7 @@ mod tests {
                 &newer,
                 "ottla.version 9",
             ),
-            ("ottla-boot", b"ottla-boot-1 x 00000000", "before 0.2.0"),
+            ("ottla-boot", b"ottla-boot-1 x 00000000", "ottla mirror"),
             ("t-0/cleaner-marks", &newer[..HEADER_BYTES - 1], ""),
             ("t-0/00000000000000000000.log.cut", &newer, ""),
         ] {

@@ -321,7 +321,7 @@ impl LogDir {
         if replayed.may_have_gaps {
             self.state.mark_end_as_damaged(dir)?;
         }
-        self.journal.on_recovered(dir, id, &replayed)?;
+        self.journal.claim(id)?;
         self.journal.invalidate(id)
     }
 

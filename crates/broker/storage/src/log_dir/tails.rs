@@ -157,7 +157,7 @@ impl LogDir {
         if tail.cleaner_marks.touched > start {
             // Without these marks, the gaps that compaction has left would count as damage.
             let checkpoint = CleanerCheckpoint {
-                marks: tail.cleaner_marks.at_level(state.level()),
+                marks: tail.cleaner_marks,
                 next_horizon: None,
             };
             state.replace_file(&dir.join(names::CLEANER_MARKS), &checkpoint.encode())?;

@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use ottla_format::SEGMENT_LIST;
 use ottla_types::Offset;
 
 use super::{LogReader, Shared};
@@ -30,8 +29,7 @@ impl Shared {
         let mut after = before;
         change(&mut after);
         if after != before {
-            let marks = after.marks.at_level(self.state.level());
-            let file = CleanerCheckpoint { marks, ..after }.encode();
+            let file = after.encode();
             self.state
                 .replace_file(&self.dir.join(names::CLEANER_MARKS), &file)?;
             self.state.sync_dir(&self.dir)?;
@@ -64,7 +62,7 @@ impl Shared {
     /// file is gone (docs/internals/storage.md#second-sources). Returns whether the list now says
     /// so. The caller syncs the directory.
     pub(crate) fn list_cleaner_marks(&self) -> Result<bool, DiskError> {
-        if !self.must_list_cleaner_marks() {
+        if !self.has_cleaner_marks() {
             return Ok(false);
         }
         let mut list = SegmentList::read(&*self.state.files, &self.dir).unwrap_or_default();
@@ -73,10 +71,6 @@ impl Shared {
                 .replace_file(&self.dir.join(names::SEGMENT_LIST), &list.encode())?;
         }
         Ok(true)
-    }
-
-    pub(crate) fn must_list_cleaner_marks(&self) -> bool {
-        self.has_cleaner_marks() && self.state.level() >= SEGMENT_LIST.level
     }
 
     pub(crate) fn has_cleaner_marks(&self) -> bool {

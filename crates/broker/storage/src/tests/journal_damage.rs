@@ -4,12 +4,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes};
 use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex, StrayKind};
 
 use super::journal::{append_flushed, journaled, paths_with};
 use super::support::{
-    JOURNAL, NOW, TOPIC, TestLog, batch, epoch, id, offset, read_all, root, segment_path,
+    JOURNAL, NOW, TOPIC, TestLog, batch, epoch, id, offset, read_all, segment_path,
 };
 use crate::files::testing::{Faults, FileDamage, JournalBlock, MemFiles, journal_blocks};
 use crate::{Access, Files as _, Log, LogConfig, LogDir};
@@ -32,7 +31,7 @@ fn flip_block(files: &MemFiles, index: usize) {
 }
 
 /// Returns the disk after a power loss that has kept only the first `count` batches of the segment.
-fn keeping_batches(rig: &TestLog, count: usize) -> MemFiles {
+pub(super) fn keeping_batches(rig: &TestLog, count: usize) -> MemFiles {
     let files = rig.files.after_power_loss(0);
     let kept = rig.contents()[..count].concat();
     let segment = segment_path(&rig.partition_dir(), 0, "log");
@@ -40,7 +39,7 @@ fn keeping_batches(rig: &TestLog, count: usize) -> MemFiles {
     files
 }
 
-fn open_dir(files: &MemFiles, path: &str) -> LogDir {
+pub(super) fn open_dir(files: &MemFiles, path: &str) -> LogDir {
     let opened = LogDir::open(path.as_ref(), BrokerId(1), Arc::new(files.clone()));
     let (mut dir, _) = opened.unwrap();
     dir.enable_journal(JOURNAL);
@@ -418,91 +417,4 @@ fn an_interrupted_stray_of_entries_is_removed_when_their_log_is_opened() {
         assert_eq!(after.contents(), rig.contents());
         assert_eq!(after.dir.recount_strays().unwrap(), 0, "{calls} calls");
     }
-}
-
-/// Writes a journal of feature level 3 with one entry: `batches`, at `position` of the first segment.
-fn write_old_journal(files: &MemFiles, position: usize, batches: &[Bytes]) {
-    let batches = batches.concat();
-    let mut body = Vec::new();
-    body.put_u64(1);
-    body.put_uint(28 + batches.len() as u64, 4);
-    [9, 0, position as u64]
-        .into_iter()
-        .for_each(|field| body.put_u64(field));
-    body.put_uint(batches.len() as u64, 4);
-    body.put_slice(&batches);
-    let mut block = ottla_format::JOURNAL_BLOCK_V2.seal(&body);
-    block.resize(4096, 0);
-    for (name, bytes) in [
-        ("ottla-journal.0000000000000001.0", block),
-        ("ottla-journal.0000000000000001.1x4096", Vec::new()),
-        (
-            "orders-0/00000000000000000000.journal.0000000000000001.9",
-            Vec::new(),
-        ),
-    ] {
-        let path = root().join(name);
-        files.open(&path, Access::Create).unwrap();
-        files.corrupt(&path, |file| *file = bytes);
-        files.sync_dir(path.parent().unwrap()).unwrap();
-    }
-}
-
-#[test]
-fn the_journal_of_feature_level_3_is_replayed_and_removed() {
-    for is_complete in [true, false] {
-        let mut rig = TestLog::new(LogConfig::default());
-        (0..5).for_each(|_| drop(rig.append("old", 1)));
-        rig.flush();
-        let contents = rig.contents();
-        let files = keeping_batches(&rig, 2);
-        write_old_journal(&files, contents[..2].concat().len(), &contents[2..]);
-        if !is_complete {
-            files.lose(&paths_with(&files, "1x4096")[0]);
-        }
-        let rig = TestLog::open(files, LogConfig::default());
-        assert_eq!(rig.recovery.damaged_below_durable, !is_complete);
-        rig.maintain_journal(0);
-        assert_eq!(paths_with(&rig.files, "journal."), [] as [PathBuf; 0]);
-        assert_eq!(rig.power_loss(0).contents(), contents);
-    }
-}
-
-#[test]
-fn the_journal_of_feature_level_3_is_replayed_into_a_log_that_was_moved_to_another_disk() {
-    let mut rig = TestLog::new(LogConfig::default());
-    (0..5).for_each(|_| drop(rig.append("old", 1)));
-    rig.flush();
-    let contents = rig.contents();
-    let files = keeping_batches(&rig, 2);
-    write_old_journal(&files, contents[..2].concat().len(), &contents[2..]);
-    let other = open_dir(&files, "/other");
-    let moved = PathBuf::from("/other/orders-0");
-    files.rename(&rig.partition_dir(), &moved).unwrap();
-    let dir = open_dir(&files, "/data");
-    dir.hand_over_journal(&[&other]).unwrap();
-    dir.finish_journal_replay().unwrap();
-    let opened = other.open_log(TOPIC, id(), LogConfig::default(), NOW);
-    let (log, recovery) = opened.unwrap();
-    assert_eq!(read_all(&log).unwrap(), contents);
-    assert!(!recovery.damaged_below_durable);
-}
-
-#[test]
-fn below_feature_level_4_nothing_of_the_new_journal_is_written() {
-    let files = MemFiles::new();
-    let dir = open_dir(&files, "/data");
-    dir.raise_level(ottla_types::Level::V3).unwrap();
-    let mut log = other_log(&dir);
-    while dir.maintain_journal(MonotonicMs(0)).unwrap() {}
-    log.append_as_leader(batch("small", 1), epoch(0), NOW)
-        .unwrap();
-    assert!(!log.can_journal());
-    log.close().unwrap();
-    dir.write_checkpoints(&[]).unwrap();
-    dir.mark_clean_shutdown(None).unwrap();
-    let max = ottla_types::Level::V3;
-    let levels = ottla_types::Levels { min: max, max };
-    crate::check_formats(&files, &root(), levels).unwrap();
-    assert_eq!(paths_with(&files, "journal"), [] as [PathBuf; 0]);
 }

@@ -93,7 +93,6 @@ fn a_log_that_lost_its_files_is_not_unwritten() {
 fn a_log_that_had_records_never_counts_as_never_written() {
     for is_checkpointed in [false, true] {
         let mut rig = TestLog::new(config());
-        rig.dir.raise_level(ottla_types::Level::V3).unwrap();
         rig.append("value", 1);
         rig.flush();
         if is_checkpointed {

@@ -222,6 +222,9 @@ impl MetadataDelta<'_> {
             Ok(broker) => broker,
             Err(error) => return Outcome::Refused(error),
         };
+        if let Err(error) = broker.supported_levels.check(self.image.level()) {
+            return Outcome::Refused(CommandError::UnsupportedLevel(error));
+        }
         if broker.in_controlled_shutdown {
             let reason = format!("broker {broker_id} is shutting down");
             return Outcome::Refused(CommandError::InvalidRequest(reason));

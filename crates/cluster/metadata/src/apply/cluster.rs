@@ -1,8 +1,8 @@
 //! Cluster bootstrap, feature levels and controller activation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::Level;
+use ottla_types::{BrokerId, Level};
 use uuid::Uuid;
 
 use super::MetadataDelta;
@@ -49,6 +49,19 @@ impl MetadataDelta<'_> {
             return Outcome::Refused(error);
         }
         self.set_features(levels);
+        Outcome::Done
+    }
+
+    pub(super) fn migrate(&mut self, level: Level, live: &BTreeSet<BrokerId>) -> Outcome {
+        if level > self.image.level() {
+            self.set_features(&BTreeMap::from([(Level::FEATURE.to_owned(), level.0)]));
+            let brokers = self.image.brokers.values();
+            let older = brokers.filter(|broker| broker.supported_levels.check(level).is_err());
+            for (id, epoch) in Vec::from_iter(older.map(|broker| (broker.broker_id, broker.epoch)))
+            {
+                self.fence_broker(id, epoch, live);
+            }
+        }
         Outcome::Done
     }
 

@@ -82,6 +82,7 @@ impl MetadataDelta<'_> {
             found: BTreeSet::new(),
             promoted: Vec::new(),
             offsets_ends: Vec::new(),
+            has_blocked_writers: false,
         };
         self.store_mirror(name, mirror);
         // From now on, no producer gets an id that the source may have issued too (guarantee
@@ -127,6 +128,7 @@ impl MetadataDelta<'_> {
                 self.add_gap(*topic_id, *gap);
             }
             MirrorChange::AcceptGaps => self.accept_gaps(name),
+            MirrorChange::WritersUnblocked => {}
             MirrorChange::Sync(settings) => self.sync_settings(name, &mut mirror, settings),
             MirrorChange::Cut {
                 replaces,

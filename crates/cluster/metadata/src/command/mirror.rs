@@ -37,6 +37,8 @@ pub enum MirrorChange {
     AddGap(TopicId, Gap),
     /// Clears [`crate::MirroredTopic::gaps`] of all topics.
     AcceptGaps,
+    /// Changes nothing. Only early logs of level 2 have it.
+    WritersUnblocked,
     /// Applies the source's values of these settings. A value of `None` removes the setting.
     Sync(Vec<(Setting, Option<SettingValue>)>),
     /// Stores a new consistent cut: one end offset per partition, with every transaction whole or

@@ -72,6 +72,32 @@ fn a_level_is_not_finalized_with_an_older_broker_and_no_older_broker_registers_a
 }
 
 #[test]
+fn a_migration_fences_the_older_brokers_for_good() {
+    let mut world = World::with_brokers(0);
+    let unfence = |world: &mut World| {
+        let broker_id = BrokerId(1);
+        let broker_epoch = world.state.image().brokers[&broker_id].epoch;
+        world.apply(Command::UnfenceBroker {
+            broker_id,
+            broker_epoch,
+        })
+    };
+    register(&mut world, 1, OLD);
+    assert_eq!(unfence(&mut world), Outcome::Done);
+
+    for level in [Level::V5, Level::V5, Level::V4] {
+        assert_eq!(world.apply(Command::Migrate { level }), Outcome::Done);
+        assert_eq!(world.state.image().level(), Level::V5);
+        assert!(world.state.image().brokers[&BrokerId(1)].fenced);
+    }
+    let refusal = CommandError::UnsupportedLevel(OLD.check(Level::V5).unwrap_err());
+    assert_eq!(unfence(&mut world), Outcome::Refused(refusal.clone()));
+    assert_eq!(register(&mut world, 1, OLD), Outcome::Refused(refusal));
+    register(&mut world, 1, Levels::STABLE);
+    assert_eq!(unfence(&mut world), Outcome::Done);
+}
+
+#[test]
 fn a_repeated_bootstrap_changes_nothing() {
     let mut world = World::with_brokers(1);
     let before = world.state.to_records();

@@ -6,15 +6,11 @@
 //! any version. A controller that is rolled back before the upgrade commits stops when it learns of
 //! the new level.
 
-use std::time::Duration;
-
 use ottla_metadata::CommandError;
-use ottla_types::{BrokerId, Level, Levels};
+use ottla_types::{BrokerId, Level};
 
-use super::{Formation, supported_levels};
-
-/// How long a controller may take to report its levels.
-const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
+use super::Formation;
+use crate::peers::{PeerLevels, obstacle};
 
 impl Formation {
     /// Returns the level of a new cluster: the highest that all its controllers support.
@@ -24,7 +20,7 @@ impl Formation {
             return own.max;
         }
         let members = self.member_levels().await.into_iter();
-        let highest = members.map(|(_, levels)| levels.map_or(own.min, |levels| levels.max));
+        let highest = members.map(|(_, levels)| levels.map_or(own.min, |peer| peer.supported.max));
         highest.fold(own.max, Level::min).max(own.min)
     }
 
@@ -34,20 +30,19 @@ impl Formation {
         if level <= self.cluster.level.get() {
             return Ok(());
         }
-        let obstacle = |(id, levels): (BrokerId, Option<Levels>)| match levels {
-            Some(levels) if levels.check(level).is_ok() => None,
-            Some(levels) => Some(format!("controller {id} supports {levels}")),
-            None => Some(format!("controller {id} does not respond")),
-        };
-        let members = self.member_levels().await.into_iter();
-        let obstacles = members.filter_map(obstacle).collect();
+        let obstacles = self.obstacles_to(level).await;
         self.cluster
             .read(|image, _| image.check_upgrade(level, obstacles))
     }
 
-    /// Returns the range of levels that each voter and learner supports, or `None` if it does not
-    /// respond.
-    async fn member_levels(&self) -> Vec<(BrokerId, Option<Levels>)> {
+    /// Describes each voter and learner that is not known to support `level`.
+    pub(crate) async fn obstacles_to(&self, level: Level) -> Vec<String> {
+        let members = self.member_levels().await.into_iter();
+        Vec::from_iter(members.filter_map(|(id, levels)| obstacle(id, levels, level)))
+    }
+
+    /// Returns the levels of each voter and learner, or `None` if it does not respond.
+    async fn member_levels(&self) -> Vec<(BrokerId, Option<PeerLevels>)> {
         let state = self.quorum.state();
         let members = &state.all_voters() | &state.learners;
         let calls = members
@@ -56,12 +51,14 @@ impl Formation {
         futures::future::join_all(calls).await
     }
 
-    async fn levels_of(&self, node_id: BrokerId) -> Option<Levels> {
-        if node_id == self.quorum.me().node_id {
-            return Some(self.cluster.level.supported);
+    async fn levels_of(&self, node_id: BrokerId) -> Option<PeerLevels> {
+        if node_id != self.quorum.me().node_id {
+            return self.peers.levels_of(node_id).await;
         }
-        let address = self.peers.address(node_id)?;
-        let reply = self.peers.identify(&address, RESPONSE_LIMIT).await.ok()?;
-        (reply.node_id == node_id.get()).then(|| supported_levels(&reply))
+        let level = &self.cluster.level;
+        Some(PeerLevels {
+            supported: level.supported,
+            finalized: level.get(),
+        })
     }
 }

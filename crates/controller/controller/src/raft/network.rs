@@ -123,7 +123,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         let acknowledged = self.shared.acknowledged.lock().get(self.target, rpc.vote);
         let mut client = self.client()?;
         let message = self.message(&rpc);
-        let response = if rpc.entries.is_empty() && self.peers.has_call_streams() {
+        let response = if rpc.entries.is_empty() {
             let mut heartbeats = std::mem::take(&mut self.heartbeats);
             let call = heartbeats.call(message, |requests| client.heartbeats(requests));
             let response = self.response(option.hard_ttl(), call).await?;

@@ -389,10 +389,7 @@ impl Quorum {
     ) -> Result<(u64, Option<Outcome>), ProposeError> {
         // Do not append a command above the finalized level: a follower of an older version could
         // not decode the entry.
-        if let Err(error) = self
-            .cluster
-            .read(|image, _| image.require_level(command.since()))
-        {
+        if let Err(error) = self.cluster.read(|image, _| image.check_level_of(&command)) {
             return Ok((self.cluster.index(), Some(Outcome::Refused(error))));
         }
         self.write(Proposal::Apply { command, live }).await

@@ -23,8 +23,7 @@ use super::freshness::Report;
 use super::layout;
 use super::message::decode_body;
 use super::quorum_state::QuorumState;
-use super::sequence::has_store;
-use super::store::{Store, StoreError, level};
+use super::store::{Store, StoreError};
 use super::types::{Address, LogId, Membership, Proposal, ReplicaKey, Vote};
 use crate::cluster::Cluster;
 
@@ -32,27 +31,6 @@ use crate::cluster::Cluster;
 /// term. The term must rise only for tools and dashboards, because the old and the recovered quorum
 /// never exchange Raft messages.
 const MISSED_TERMS_MAX: u64 = 100_000;
-
-/// Checks that the feature level of the store at `path`, if there is one, is not too old for this
-/// binary. Writes nothing, and ignores a damaged store, which the controller's start then reports.
-///
-/// # Errors
-/// The store holds a cluster whose level is below `supported`.
-pub fn check_store_level(path: &Path, supported: Levels) -> Result<(), UnsupportedLevel> {
-    if !has_store(path) || level::read(path) >= supported.min {
-        return Ok(());
-    }
-    // A missing level file proves nothing, because it is also missing before a cluster forms, or
-    // after a crash at that moment. So read the level from the metadata.
-    let Ok(salvage) = Salvage::read(path, supported) else {
-        return Ok(());
-    };
-    let image = salvage.metadata.image();
-    match image.cluster_id {
-        Some(_) => supported.check(image.level()),
-        None => Ok(()),
-    }
-}
 
 pub(crate) struct Salvage {
     pub(crate) me: ReplicaKey,

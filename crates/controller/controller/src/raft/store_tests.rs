@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use super::disk::Disk;
 use super::log_store::LogStore;
-use super::salvage::{Salvage, check_store_level};
+use super::salvage::Salvage;
 use super::state_machine::StateMachine;
 use super::store::{Store, StoreError};
 use super::types::{Entry, LogId, Proposal, ReplicaKey, TypeConfig, Vote, log_id};
@@ -285,19 +285,18 @@ async fn the_level_of_a_store_without_a_level_file_is_read_from_its_log() {
         opened.disk.close().await;
         assert!(!path.join(ottla_format::LEVEL_FILE).exists());
         Salvage::read(&path, Levels::STABLE).unwrap();
-        check_store_level(&path, Levels::STABLE)
+        crate::OldStore::read(&path, Levels::STABLE).map(|old| old.image().level())
     };
     let blank = Entry {
         log_id: id(0),
         payload: EntryPayload::Blank,
     };
-    assert_eq!(check_after(blank).await, Ok(()), "no cluster has formed");
+    assert_eq!(check_after(blank).await, None, "no cluster has formed");
 
-    let refusal = check_after(entry(1)).await.unwrap_err();
-    assert_eq!(refusal.level, Level::V1);
+    assert_eq!(check_after(entry(1)).await, Some(Level::V1));
 
     let command = Command::UpdateFeatures {
-        levels: [(Level::FEATURE.to_owned(), Level::V2.0)].into(),
+        levels: [(Level::FEATURE.to_owned(), Level::V4.0)].into(),
         validate_only: false,
     };
     let finalization = Entry {
@@ -307,7 +306,7 @@ async fn the_level_of_a_store_without_a_level_file_is_read_from_its_log() {
             live: [].into(),
         }),
     };
-    assert_eq!(check_after(finalization).await, Ok(()));
+    assert_eq!(check_after(finalization).await, None);
 }
 
 #[tokio::test]

@@ -143,6 +143,7 @@ fn unavailable(reason: &str) -> execute_reply::Result {
 fn only_for_controllers(command: &Command) -> bool {
     match command {
         Command::Bootstrap { .. } | Command::Activate { .. } | Command::SetDemotions { .. } => true,
+        Command::Migrate { .. } => true,
         Command::Balance(BalanceCommand::Move(_) | BalanceCommand::Remove(_)) => true,
         Command::Remote(RemoteCommand::Restore(..)) => true,
         Command::AlterConfigs { alterations, .. } => alterations

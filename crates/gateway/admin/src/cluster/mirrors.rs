@@ -50,7 +50,7 @@ pub(crate) async fn alter(
         (MirrorAction::Create, None) => {
             let options = MirrorOptions {
                 skips_access: request.skip_access,
-                limits_access: limits_access(cx, &request)?,
+                limits_access: !request.skip_access && !request.all_access,
                 ..MirrorOptions::default()
             };
             MirrorChange::Create(changed_options(cx, &request, options).await?)
@@ -81,17 +81,6 @@ pub(crate) async fn alter(
     )
     .await?;
     Ok(AlterMirrorResponse::default())
-}
-
-/// Returns [`MirrorOptions::limits_access`] for a new mirror.
-fn limits_access(cx: &RequestContext, request: &AlterMirrorRequest) -> Result<bool, Rejection> {
-    let is_wanted = !request.skip_access && !request.all_access;
-    let can_be_stored = cx.image().level() >= Level::V3;
-    if is_wanted && !can_be_stored && cx.config().server.authorizer.is_some() {
-        let reason = "below level 3 of ottla.version, choose --all-access or --skip-access";
-        return reject(ErrorCode::InvalidRequest, reason);
-    }
-    Ok(is_wanted && can_be_stored)
 }
 
 /// Returns a mirror's options with the request's changes applied. Unless only the throttle has

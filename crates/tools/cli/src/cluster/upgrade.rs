@@ -56,13 +56,8 @@ pub(super) async fn reminder(session: &Session) -> Option<String> {
         .into_iter()
         .min()??
         .min(Levels::STABLE.max.0);
-    let cost = if finalized < Level::V4.0 {
-        "; until then the journal is not used, so small writes are slower"
-    } else {
-        ""
-    };
     (finalized < supported).then(|| {
-        format!("the cluster is at level {finalized}, and `ottla cluster upgrade` would raise it to {supported}{cost}")
+        format!("the cluster is at level {finalized}, and `ottla cluster upgrade` would raise it to {supported}")
     })
 }
 

@@ -21,7 +21,7 @@ impl Default for Controllers {
             states: vec![Arc::default()],
         };
         let finalization = Command::UpdateFeatures {
-            levels: [(Level::FEATURE.to_owned(), Level::V2.0)].into(),
+            levels: [(Level::FEATURE.to_owned(), ottla_types::Levels::STABLE.max.0)].into(),
             validate_only: false,
         };
         controllers.commit(&finalization);

@@ -53,7 +53,7 @@ impl Fetchers {
 
     /// Opens the follower's end of a stream that the leader has accepted.
     pub(crate) fn up(self: &Arc<Self>, call: Call) -> Uplink {
-        let out = Arc::new(SendQueue::new(call.kind, call.target.encoding));
+        let out = Arc::new(SendQueue::new(call.kind));
         Uplink {
             fetchers: Arc::clone(self),
             session: self.begin(&call.connection, call.kind, &out),

@@ -1,13 +1,11 @@
 //! Copying a compacted log to a follower.
 
-use ottla_types::{BrokerId, Level};
-
 use super::*;
 use crate::AppendError;
 use crate::files::names::{CLEANER_MARKS, LOG, SEGMENT_LIST};
 use crate::files::testing::FileDamage;
 use crate::segment::list::SegmentList;
-use crate::tests::support::{TOPIC, config, id, offset, root, segment_path};
+use crate::tests::support::{config, offset, segment_path};
 
 /// Replicates one batch. Returns `false` if the follower must discard its log and start over.
 fn copy_batch(leader: &TestLog, follower: &mut TestLog) -> bool {
@@ -322,29 +320,13 @@ fn a_pass_that_ends_inside_a_batch_is_no_sign_of_lost_marks() {
 
 /// Without the list, a start would read the whole log to learn that it was never compacted.
 #[test]
-fn a_log_with_a_producer_snapshot_gets_a_segment_list_after_an_upgrade_and_keeps_it() {
-    let files = crate::files::testing::MemFiles::new();
-    let disk = std::sync::Arc::new(files.clone());
-    let (dir, _) = crate::LogDir::open(&root(), BrokerId(1), disk).unwrap();
-    dir.raise_level(Level::V3).unwrap();
-    let (log, recovery) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
-    let mut rig = TestLog {
-        files,
-        dir,
-        log,
-        recovery,
-    };
+fn a_log_with_a_producer_snapshot_gets_a_segment_list_and_keeps_it() {
+    let mut rig = TestLog::new(config());
     let list = rig.partition_dir().join(SEGMENT_LIST);
     rig.put_many(0..50);
     rig.log.write_producer_snapshot();
     rig.flush();
-    assert!(!rig.log.queue_missing_segment_list());
-
-    rig.dir.raise_level(Level::V4).unwrap();
-    assert!(rig.log.queue_missing_segment_list());
-    rig.flush();
     assert!(rig.files.content(&list).is_some());
-    assert!(!rig.log.queue_missing_segment_list());
 
     rig.log.truncate_to(offset(40)).unwrap();
     assert!(rig.files.content(&list).is_some());

@@ -23,7 +23,7 @@ impl Store {
     }
 }
 
-pub(in crate::raft) fn read(store: &Path) -> Level {
+pub(crate) fn read(store: &Path) -> Level {
     let bytes = fs::read(store.join(LEVEL_FILE)).unwrap_or_default();
     level_of(&bytes).unwrap_or(Level::V1)
 }

@@ -1,0 +1,29 @@
+//! The only code that knows the files of releases before 0.5.0
+//! (docs/internals/metadata.md#old-releases). It runs before any log is opened, so the rest of this
+//! crate knows one format of each file.
+//!
+//! | written by | file | becomes |
+//! |---|---|---|
+//! | 0.2.0 to 0.4.0 | the journal and its markers | records in the segments, see [`journal`] |
+//! | 0.4.0 | saved high watermarks without leader epochs | nothing: they count as unknown, see [`lacks_records`] |
+//! | 0.1.0 | files without the common header | a refusal, see [`is_of_first_release`] |
+//!
+//! Every other file of those releases is still in use, or is optional and written when it is due.
+
+pub(crate) mod journal;
+
+use ottla_types::{Level, Levels};
+
+/// The prefix of both the name and the content of Ottla's own files in release 0.1.0.
+const FIRST_RELEASE: &str = "ottla-";
+
+/// Returns whether the file `name`, which begins with `header`, was written by release 0.1.0.
+pub(crate) fn is_of_first_release(name: &str, header: &[u8]) -> bool {
+    name.starts_with(FIRST_RELEASE) && header.starts_with(FIRST_RELEASE.as_bytes())
+}
+
+/// Returns whether a log directory with this recorded level may never have had a journal control
+/// file, marks of new logs or saved high watermarks. Their absence then proves nothing.
+pub(crate) fn lacks_records(level: Level) -> bool {
+    level < Levels::STABLE.min
+}
