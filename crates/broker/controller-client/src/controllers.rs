@@ -27,8 +27,7 @@ use ottla_rpc::{
     },
     convert,
 };
-use ottla_tasks::Backoff;
-use ottla_types::BrokerId;
+use ottla_types::{Backoff, BrokerId};
 
 use crate::{
     api::{

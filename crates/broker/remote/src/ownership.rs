@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use ottla_bucket::{Owner, names};
 use ottla_metadata::{Image, ObjectId, Position, RemoteCommand};
-use ottla_tasks::Backoff;
+use ottla_types::Backoff;
 
 use crate::context::{Context, RemoteError};
 use heartbeats::{Heartbeats, Verdict};

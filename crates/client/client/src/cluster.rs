@@ -16,8 +16,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use ottla_tasks::Backoff;
-use ottla_types::BrokerId;
+use ottla_types::{Backoff, BrokerId};
 
 use crate::{
     config::ClientConfig,

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
-use ottla_tasks::Backoff;
-use ottla_types::BrokerId;
+use ottla_types::{Backoff, BrokerId};
 use ottla_wire::{ErrorCode, Request};
 
 use crate::{

@@ -1,5 +1,4 @@
-//! Background tasks with a name, a status and a failure policy, and the delays and timeouts of
-//! retries.
+//! Background tasks with a name, a status and a failure policy, and the timeouts of retries.
 //!
 //! A component describes each long-lived loop as a [`Task`] and spawns it in its [`TaskGroup`]. The
 //! groups of a node share one [`Supervisor`], which applies the policies and keeps the statuses.
@@ -7,9 +6,6 @@
 //! # Invariant
 //! No task fails unnoticed: either the process aborts, or the task is restarted and counted.
 
-use ottla_workspace_hack as _;
-
-mod backoff;
 mod failures;
 mod group;
 mod panics;
@@ -18,7 +14,6 @@ mod task;
 mod ticks;
 mod timeout;
 
-pub use backoff::Backoff;
 pub use failures::RepeatedFailure;
 pub use group::TaskGroup;
 pub use panics::{catch_panic, catch_panics_on_this_thread, panics_are_caught};

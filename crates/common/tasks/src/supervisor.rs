@@ -6,13 +6,13 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
+use ottla_types::Backoff;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use crate::{
-    backoff::Backoff,
     panics::catch_panic,
     task::{Policy, Shutdown, Task},
 };

@@ -1,4 +1,5 @@
-//! Ids, epochs, offsets, times, topic names and the names of states, shared by all other crates.
+//! Ids, epochs, offsets, times, retry delays, topic names and the names of states, shared by all
+//! other crates.
 //!
 //! Each kind of number in the Kafka protocol has its own type, so that swapping two does not
 //! compile. Widths match the wire and disk formats. Sentinels such as `-1` become an `Option` when
@@ -9,6 +10,7 @@
 use ottla_workspace_hack as _;
 
 mod admin;
+mod backoff;
 mod causes;
 mod diagnosis;
 mod epoch;
@@ -31,6 +33,7 @@ pub use admin::{
     BrokerCondition, BrokerFlag, DegradationKind, DemotionCause, LinkState, MirrorAction,
     MirrorStage, MoveState, PromotionMode, SaturatedResource,
 };
+pub use backoff::Backoff;
 pub use causes::with_causes;
 pub use diagnosis::{Cause, GroupStatus};
 pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};

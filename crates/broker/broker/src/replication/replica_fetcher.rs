@@ -36,8 +36,8 @@ use ottla_rpc::{
     replication::{FollowerMessage, Hello, LeaderMessage, Subscribe},
     stream::{HTTP2_FRAME_BYTES_MAX, Messages, replicate},
 };
-use ottla_tasks::{Backoff, RepeatedFailure, Task, TaskGroup, next_tick};
-use ottla_types::{BrokerId, with_causes};
+use ottla_tasks::{RepeatedFailure, Task, TaskGroup, next_tick};
+use ottla_types::{Backoff, BrokerId, with_causes};
 
 use crate::{
     mailbox::{FrameInput, Input, Router},

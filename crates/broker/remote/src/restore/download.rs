@@ -16,8 +16,7 @@ use tracing::info;
 use ottla_broker::{CopyError, Import};
 use ottla_bucket::{Part, Point};
 use ottla_metadata::{Image, PointId, RemoteCommand};
-use ottla_tasks::Backoff;
-use ottla_types::{LeaderEpoch, Offset, PartitionId};
+use ottla_types::{Backoff, LeaderEpoch, Offset, PartitionId};
 
 use super::{
     metadata::SKIPPED_EPOCHS,

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 
-use ottla_tasks::Backoff;
-use ottla_types::BrokerId;
+use ottla_types::{Backoff, BrokerId};
 use ottla_wire::{ErrorCode, Request};
 
 use super::{Admin, AdminError, BrokerError};

@@ -8,7 +8,7 @@ use std::{
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use ottla_tasks::Backoff;
+use ottla_types::Backoff;
 use ottla_wire::{
     ErrorCode, StrBytes,
     messages::{MetadataRequest, TopicName, metadata_request::MetadataRequestTopic},

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use ottla_tasks::Backoff;
+use ottla_types::Backoff;
 
 use super::{
     assignor::Counts,

@@ -5,8 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use ottla_tasks::Backoff;
-use ottla_types::BrokerId;
+use ottla_types::{Backoff, BrokerId};
 use ottla_wire::{
     ErrorCode, Request,
     messages::{FindCoordinatorRequest, FindCoordinatorResponse},

@@ -2,8 +2,7 @@
 
 use tokio::time::Instant;
 
-use ottla_tasks::Backoff;
-use ottla_types::{ProducerEpoch, ProducerId};
+use ottla_types::{Backoff, ProducerEpoch, ProducerId};
 use ottla_wire::{ErrorCode, messages::InitProducerIdRequest};
 
 use super::{batch::Identity, record::DeliveryError};

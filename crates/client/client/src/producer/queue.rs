@@ -16,7 +16,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-use ottla_tasks::Backoff;
+use ottla_types::Backoff;
 use ottla_wire::ErrorCode;
 
 use super::batch::{Batch, Identity, Order};

@@ -3,8 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ottla_tasks::Backoff;
-use ottla_types::{BrokerId, PartitionId};
+use ottla_types::{Backoff, BrokerId, PartitionId};
 
 use crate::{BrokerFlag, BrokerRecord, DiskFault, Image, PartitionRecord};
 

@@ -8,7 +8,7 @@ use jsonwebtoken::{AlgorithmFamily, Validation};
 use serde_json::Value;
 use tokio::sync::Notify;
 
-use ottla_tasks::Backoff;
+use ottla_types::Backoff;
 
 use super::key::{SigningKey, TokenHeader};
 use crate::{

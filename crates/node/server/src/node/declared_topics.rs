@@ -15,7 +15,8 @@ use ottla_broker::BrokerHandle;
 use ottla_client::{Admin, AdminError, ErrorCode, NewTopic};
 use ottla_config::{DeclaredTopic, ServerConfig};
 use ottla_metadata::Image;
-use ottla_tasks::{Backoff, Task};
+use ottla_tasks::Task;
+use ottla_types::Backoff;
 
 use super::{Node, READY_POLL_INTERVAL, state::NodeState};
 use crate::exit::ExitReason;

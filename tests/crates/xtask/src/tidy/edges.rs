@@ -27,7 +27,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-types", &[]),
     ("ottla-access", &[]),
     ("ottla-stats", &["types"]),
-    ("ottla-tasks", &[]),
+    ("ottla-tasks", &["types"]),
     ("ottla-budget", &["tasks"]),
     // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
@@ -39,7 +39,6 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-metadata",
         &[
-            "tasks",
             "budget",
             "types",
             "access",
@@ -54,7 +53,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     // Checks replica snapshots from the simulator or from `ottla cluster debug-check`.
     ("ottla-invariants", &["types", "records"]),
-    ("ottla-security", &["tasks", "budget", "types"]),
+    ("ottla-security", &["budget", "types"]),
     ("ottla-storage", &["types", "format", "mutants", "records"]),
     // One replica knows neither the metadata, the bucket nor a runtime
     // (docs/internals/replication.md#replica-policy).
@@ -170,7 +169,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "ottla-client",
-        &["tasks", "types", "records", "wire", "access", "security"],
+        &["types", "records", "wire", "access", "security"],
     ),
     (
         "ottla-mirror",
