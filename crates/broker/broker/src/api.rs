@@ -140,7 +140,7 @@ pub struct FetchRequest {
     pub reader: Reader,
     /// The tenant whose fair share of the disks this fetch uses, or `None` for the broker's own
     /// reads.
-    pub tenant: Option<ottla_budget::Tenant>,
+    pub tenant: Option<ottla_ledger::Tenant>,
 }
 
 /// The whole record batches fetched from one partition.

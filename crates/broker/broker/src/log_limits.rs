@@ -10,7 +10,7 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-use ottla_budget::Usage;
+use ottla_ledger::Usage;
 use ottla_metadata::Image;
 use ottla_partition::{LogLimit, PartitionHandle};
 use ottla_storage::PRODUCER_BYTES;

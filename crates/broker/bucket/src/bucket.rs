@@ -89,7 +89,7 @@ impl Bucket {
     }
 
     /// Returns the use of the memory for downloads, which tenants share.
-    pub fn usage(&self) -> ottla_budget::Usage {
+    pub fn usage(&self) -> ottla_ledger::Usage {
         self.cache.downloads.usage()
     }
 

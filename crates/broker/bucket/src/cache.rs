@@ -16,7 +16,8 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use ottla_budget::{Budget, Lease, Tenant};
+use ottla_budget::{Budget, Lease};
+use ottla_ledger::Tenant;
 use ottla_metadata::ObjectId;
 
 use crate::store::{BucketError, Store};

@@ -8,7 +8,7 @@ use std::{ops::Range, sync::Arc};
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_metadata::RemoteLog;
 use ottla_types::{Offset, PartitionId};
 

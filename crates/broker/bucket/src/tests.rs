@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 use bytes::Bytes;
 use uuid::Uuid;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_metadata::{ObjectId, PointId, Position, RemoteLog};
 use ottla_records::{BatchBuilder, stamp};
 use ottla_types::{LeaderEpoch, Level, Offset, PartitionId, PartitionIndex, TopicId, WallClockMs};

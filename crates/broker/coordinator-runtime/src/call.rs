@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tracing::error;
 
-use ottla_budget::Tenant;
 use ottla_coordinator::{CoordinatorError, ReplyToken};
+use ottla_ledger::Tenant;
 use ottla_types::{Offset, PartitionId};
 
 use crate::{

@@ -9,8 +9,8 @@ use tokio::{
     time::Instant,
 };
 
-use ottla_budget::{Tenant, Usage};
 use ottla_coordinator::{CoordinatorError, StateBudget};
+use ottla_ledger::{Tenant, Usage};
 use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{

@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 
-use ottla_budget::Tenant;
 use ottla_coordinator::{CoordinatorError, Effect, Now, PersistToken, StateBudget};
+use ottla_ledger::Tenant;
 use ottla_metadata::Image;
 use ottla_records::EndTransaction;
 use ottla_types::{LeaderEpoch, MonotonicMs, ProducerId};

@@ -1,6 +1,6 @@
 //! The errors of the group APIs.
 
-use ottla_budget::Exhausted;
+use ottla_ledger::Exhausted;
 
 use crate::effect::CoordinatorError;
 

@@ -12,7 +12,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use ottla_budget::{Exhausted, Ledger, Tenant, Usage};
+use ottla_ledger::{Exhausted, Ledger, Tenant, Usage};
 
 /// Maximum number of refused tenants that are remembered for the log.
 const REFUSED_MAX: usize = 16;

@@ -1,7 +1,7 @@
 //! The group changes that the coordinator reports for the cluster's event history. No coordinator
 //! state depends on them.
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 
 /// A change of a group, reported for the event history.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 
 use crate::{Event, Events, pool::POOL_BYTES};
 

@@ -8,7 +8,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use ottla_budget::{Ledger, Tenant, Usage};
+use ottla_ledger::{Ledger, Tenant, Usage};
 use ottla_types::BrokerId;
 
 use crate::{

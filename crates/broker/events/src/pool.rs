@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_budget::{Ledger, Tenant, Usage};
+use ottla_ledger::{Ledger, Tenant, Usage};
 
 use crate::Event;
 

@@ -22,7 +22,8 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use ottla_budget::{Budget, Lease, Tenant, Usage, background};
+use ottla_budget::{Budget, Lease, background};
+use ottla_ledger::{Tenant, Usage};
 use ottla_types::{MonotonicMs, PartitionId};
 
 pub use self::{

@@ -5,9 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use ottla_budget::{Ledger, Tenant};
 use ottla_coordinator::{CommittedGroup, Coordinator, MemberState};
 use ottla_coordinator_runtime::groups::{GroupError, GroupsHandle, ImageTopics};
+use ottla_ledger::{Ledger, Tenant};
 use ottla_metadata::Image;
 use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag};
 use ottla_types::{BrokerId, Offset, PartitionId, PartitionIndex, Reported};

@@ -5,7 +5,8 @@ use std::{fmt::Display, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
-use ottla_budget::{Budget, Tenant};
+use ottla_budget::Budget;
+use ottla_ledger::Tenant;
 use ottla_replication::{IsrProposal, reset::Stray};
 use ottla_stats::BrokerMetrics;
 use ottla_storage::{

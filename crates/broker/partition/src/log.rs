@@ -7,7 +7,7 @@ use std::sync::{Arc, atomic::Ordering};
 
 use tracing::warn;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_records::BatchHeader;
 use ottla_replication::{
     LogOffsets,

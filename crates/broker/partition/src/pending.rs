@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
-use ottla_budget::{Budget, Lease, Tenant};
+use ottla_budget::{Budget, Lease};
+use ottla_ledger::Tenant;
 use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
 use ottla_replication::Replica;

@@ -9,8 +9,8 @@ use tracing::{info, warn};
 
 use ottla_broker::{BrokerHandle, ChangeRemoteError, ControllerError};
 use ottla_bucket::{Bucket, BucketError, Owner};
-use ottla_budget::Tenant;
 use ottla_config::{BACKUP_RETENTION_MS, RemoteConfig, ServerConfig};
+use ottla_ledger::Tenant;
 use ottla_metadata::{CommandError, Image, RemoteCommand};
 use ottla_rpc::peer::{BackupCall, BackupReply};
 use ottla_storage::ReadError;

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_broker::BrokerHandle;
 use ottla_bucket::Bucket;
-use ottla_budget::Usage;
 use ottla_config::ServerConfig;
+use ottla_ledger::Usage;
 use ottla_metadata::RemoteLog;
 use ottla_rpc::peer::{BackupCall, BackupReply};
 use ottla_tasks::Task;

@@ -138,7 +138,7 @@ struct MetadataDelta<'a> {
     records: Vec<Record>,
     /// The partition count of each tenant, for `ottla.partitions.max`. Built when the command first
     /// adds partitions.
-    partitions: Option<ottla_budget::Ledger>,
+    partitions: Option<ottla_ledger::Ledger>,
 }
 
 impl<'a> MetadataDelta<'a> {

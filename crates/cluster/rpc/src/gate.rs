@@ -31,7 +31,8 @@ use tokio::{
 };
 use tonic::transport::server::TcpIncoming;
 
-use ottla_budget::{Budget, Tenant, Usage};
+use ottla_budget::Budget;
+use ottla_ledger::{Tenant, Usage};
 use ottla_security::{
     AuthError, ListenerSecurity, Login, Principal, SaslServer, Step, Stream, audit_login,
 };

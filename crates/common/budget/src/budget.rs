@@ -8,10 +8,9 @@
 
 use std::{collections::VecDeque, pin::pin, sync::Arc};
 
+use ottla_ledger::{Exhausted, Ledger, Tenant, Usage};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-
-use crate::{Exhausted, Ledger, Tenant, Usage};
 
 /// A limited resource, such as request memory, of which requests or connections lease a part. Like
 /// a semaphore that is fair between tenants. Cheap to clone.

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use tokio::time::Instant;
 
 use crate::{error::AuthError, principal::Principal};

@@ -20,8 +20,8 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use ottla_budget::{Ledger, Tenant, Usage};
 use ottla_coordinator_runtime::transactions::Producer;
+use ottla_ledger::{Ledger, Tenant, Usage};
 
 /// Maximum number of remembered senders, which take about 6 MiB. The requests of further senders are
 /// served unchecked.

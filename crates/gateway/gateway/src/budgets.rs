@@ -11,8 +11,9 @@ use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
 use ottla_broker::ControllerError;
-use ottla_budget::{Budget, Tenant, Usage};
+use ottla_budget::Budget;
 use ottla_config::NetworkConfig;
+use ottla_ledger::{Tenant, Usage};
 use ottla_wire::Api;
 
 use crate::connection::MemoryBudget;

@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use ottla_access::{Operation, ResourceType};
 use ottla_broker::{Clock, MetadataCache};
-use ottla_budget::Usage;
+use ottla_ledger::Usage;
 use ottla_wire::{Api, ErrorCode, Message, RequestHeader, encode_response};
 
 use crate::{

@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use ottla_access::{Operation, Resource, ResourceType};
-use ottla_budget::{Budget, Tenant};
+use ottla_budget::Budget;
+use ottla_ledger::Tenant;
 use ottla_security::ListenerSecurity;
 use ottla_wire::{Api, HeaderError, HeaderSummary, decoded_bytes_of_frame, take_header};
 

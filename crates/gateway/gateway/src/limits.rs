@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use ottla_access::{Burst, RateMeter};
-use ottla_budget::{Ledger, Tenant, Usage};
 use ottla_config::{ConnectionLimits, ListenerLimits};
+use ottla_ledger::{Ledger, Tenant, Usage};
 
 /// Maximum number of unfinished logins. Each holds at most a few SASL messages.
 const LOGINS_MAX: usize = 1024;

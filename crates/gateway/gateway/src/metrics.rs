@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-use ottla_budget::Usage;
+use ottla_ledger::Usage;
 use ottla_wire::Api;
 
 use crate::quota::{QuotaClient, QuotaMetrics, QuotaUsage, ThrottleSnapshot};

@@ -10,7 +10,8 @@ use futures::future::BoxFuture;
 use tokio::{runtime::Handle, sync::Notify};
 use tokio_util::task::TaskTracker;
 
-use ottla_budget::{Budget, Tenant, background};
+use ottla_budget::{Budget, background};
+use ottla_ledger::Tenant;
 
 use crate::connection::{Call, PendingResponse, Response};
 

@@ -251,7 +251,8 @@ mod tests {
         net::{TcpListener, TcpStream},
     };
 
-    use ottla_budget::{Budget, Tenant};
+    use ottla_budget::Budget;
+    use ottla_ledger::Tenant;
     use ottla_security::{
         CertificateAuthority, ClientSecurity, ListenerSecurity, Properties, SecurityProtocol,
     };

@@ -3,7 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use ottla_access::Subject;
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_security::Principal;
 
 use crate::telemetry::Client;

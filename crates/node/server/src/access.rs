@@ -14,9 +14,9 @@ use std::{
 use futures::FutureExt as _;
 use ottla_access::{Authorizer, Decision, Operation, Resource, Subject};
 use ottla_broker::{BrokerHandle, BrokerState};
-use ottla_budget::Tenant;
 use ottla_console::Conditions;
 use ottla_controller::ControllerHandle;
+use ottla_ledger::Tenant;
 use ottla_metadata::Image;
 use ottla_rpc::PeerAccess;
 use ottla_security::{Principal, admit_audit_failure};

@@ -16,10 +16,11 @@ use axum::{
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ottla_access::{Operation, Resource, Subject};
-use ottla_budget::{Budget, Tenant, Usage};
+use ottla_budget::Budget;
 use ottla_config::ServerConfig;
 pub(crate) use ottla_console::HttpClient;
 use ottla_console::{Credentials, Refusal};
+use ottla_ledger::{Tenant, Usage};
 use ottla_rpc::PeerAccess as _;
 use ottla_security::{
     AuthError, ListenerSecurity, Login, Principal, audit_login, scram::random_text,

@@ -58,7 +58,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) supported_level_max: i16,
     /// The certificate expiry of each TLS listener, in Unix seconds.
     pub(crate) certificate_expiries: Vec<(String, i64)>,
-    pub(crate) budgets: Vec<ottla_budget::Usage>,
+    pub(crate) budgets: Vec<ottla_ledger::Usage>,
     pub(crate) tasks: BTreeMap<&'static str, ottla_tasks::TaskStatus>,
     /// The events recorded since the start, by kind.
     pub(crate) events: Option<[u64; Kind::ALL.len()]>,

@@ -13,7 +13,7 @@ use std::{
 };
 
 use aws_lc_rs::hmac;
-use ottla_budget::{Ledger, Tenant, Usage};
+use ottla_ledger::{Ledger, Tenant, Usage};
 use ottla_security::{Login, Principal, scram::random_text};
 use ottla_types::{ScramUser, ScramUsers};
 use parking_lot::Mutex;

@@ -12,8 +12,8 @@ use axum::{
     response::{IntoResponse as _, Redirect, Response},
 };
 use ottla_access::{Operation, Resource, Subject};
-use ottla_budget::Tenant;
 use ottla_client::{Admin, BrokerId, Health, Identity};
+use ottla_ledger::Tenant;
 use ottla_metadata::Image;
 use ottla_registry::Snapshot;
 use ottla_security::Principal;

@@ -8,7 +8,7 @@ use std::{
 use axum::http::{HeaderMap, StatusCode};
 use futures::future::BoxFuture;
 use ottla_access::{Operation, Resource, Subject};
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_metadata::Image;
 use ottla_registry::Registry;
 use ottla_security::Principal;

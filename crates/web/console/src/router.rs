@@ -1,7 +1,7 @@
 //! Assembles the console's routes and their middleware.
 
 use axum::{Router, middleware};
-use ottla_budget::Usage;
+use ottla_ledger::Usage;
 
 use crate::{
     assets,

@@ -2,8 +2,9 @@
 
 use std::{ops::Deref, sync::Arc, time::Duration};
 
-use ottla_budget::{Budget, Lease, Ledger, Tenant, Usage};
+use ottla_budget::{Budget, Lease};
 use ottla_client::{Admin, ClientConfig, Identity};
+use ottla_ledger::{Ledger, Tenant, Usage};
 use ottla_security::ListenerSecurity;
 use ottla_tasks::{Task, TaskGroup};
 use parking_lot::Mutex;

@@ -8,7 +8,7 @@ use std::{
 
 use lru::LruCache;
 
-use ottla_budget::{Ledger, Tenant, Usage};
+use ottla_ledger::{Ledger, Tenant, Usage};
 use ottla_schema::Schema;
 
 use crate::{

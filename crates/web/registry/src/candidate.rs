@@ -5,7 +5,7 @@ use std::{collections::HashSet, sync::Arc};
 use serde_json::Value;
 use uuid::Uuid;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_schema::{Policy, Schema};
 
 use crate::{

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json, value::RawValue};
 use uuid::Uuid;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_schema::Format;
 
 use crate::{compact::Compact, subject::context_of};

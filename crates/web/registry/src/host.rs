@@ -3,8 +3,8 @@
 use futures::future::BoxFuture;
 
 use ottla_access::{Operation, Resource};
-use ottla_budget::Tenant;
 use ottla_client::TopicId;
+use ottla_ledger::Tenant;
 
 /// A node's view of the cluster metadata.
 pub trait Host: Send + Sync {

@@ -10,7 +10,8 @@ use axum::{
 use futures::StreamExt as _;
 use tokio::time::{sleep, timeout};
 
-use ottla_budget::{Budget, Lease, Tenant, Usage};
+use ottla_budget::{Budget, Lease};
+use ottla_ledger::{Tenant, Usage};
 
 use crate::error::{Code, Error, Result};
 

@@ -10,8 +10,8 @@ use std::{
 use serde_json::{Value, value::RawValue};
 use uuid::Uuid;
 
-use ottla_budget::Tenant;
 use ottla_client::TopicId;
+use ottla_ledger::Tenant;
 
 use crate::{
     compact::Compact,

@@ -17,8 +17,8 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use ottla_budget::{Tenant, Usage};
 use ottla_client::{ClientConfig, TopicId};
+use ottla_ledger::{Tenant, Usage};
 use ottla_tasks::Task;
 
 use crate::{

@@ -74,7 +74,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
 
     /// Queues a call for a later step of the runtime.
     pub(crate) fn call<C: Call<S>>(&mut self, call: C) -> PendingResponse<C::Response, S::Error> {
-        let (request, response) = Request::call_as(Some(ottla_budget::Tenant::named("sim")), call);
+        let (request, response) = Request::call_as(Some(ottla_ledger::Tenant::named("sim")), call);
         self.requests.push(request);
         response
     }

@@ -6,7 +6,7 @@ use std::{fmt::Debug, ops::Range, sync::Arc};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_metadata::RemoteLog;
 use ottla_replication::lineage::EpochStart;
 use ottla_types::{Offset, PartitionId};

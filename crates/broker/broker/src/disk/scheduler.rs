@@ -19,7 +19,7 @@ use std::{io, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_types::{MonotonicMs, TopicId};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_partition::{PartitionHandle, View};
 use ottla_records::{BatchHeader, batches};
 use ottla_storage::without_waiting;

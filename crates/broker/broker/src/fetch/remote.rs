@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_partition::View;
 use ottla_types::{Offset, PartitionId};
 

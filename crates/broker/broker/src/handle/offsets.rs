@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use tokio::time::Instant;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_partition::{NotServed, View};
 use ottla_replication::lineage;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};

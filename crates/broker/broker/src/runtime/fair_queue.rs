@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 
 /// A job queue that is fair among tenants. The tenant `None` stands for the broker's own jobs.
 pub(crate) struct FairQueue<J> {

@@ -1,7 +1,8 @@
 //! Shares between tenants the threads of the I/O pool that may search logs and directories (guarantee
 //! `tenant-fairness`).
 
-use ottla_budget::{Budget, Lease, Tenant, Usage};
+use ottla_budget::{Budget, Lease};
+use ottla_ledger::{Tenant, Usage};
 
 /// Permits for half of the I/O pool's threads, and for one more that a second tenant gets at once.
 pub(crate) struct LookupThreads(Budget);

@@ -20,7 +20,7 @@ use std::{
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_tasks::catch_panic;
 
 use crate::runtime::fair_queue::FairQueue;

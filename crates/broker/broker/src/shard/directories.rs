@@ -21,7 +21,7 @@ use std::{
 use self::job::Job;
 use parking_lot::Mutex;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_partition::{Now, ProduceInput};
 use ottla_replication::slot::Slot;
 use ottla_types::PartitionId;

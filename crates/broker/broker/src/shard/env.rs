@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_budget::{Budget, Tenant};
+use ottla_budget::Budget;
 use ottla_controller_client::ControllerClient;
+use ottla_ledger::Tenant;
 use ottla_metadata::{ComparedLog, Comparison};
 use ottla_partition::{
     CleanerShare, Config, DeferredFlush, Env, FinishChunk, Flush, Grant, Notice, PartitionHandle,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_partition::Flush;
 use ottla_storage::FlushJob;
 use ottla_types::PartitionId;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::{FutureExt as _, future::BoxFuture};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_metadata::{PartitionRecord, StoredPartition};
 use ottla_partition::ProduceError;
 use ottla_records::{BatchBuilder, BatchHeader};

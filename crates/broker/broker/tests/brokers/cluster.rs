@@ -194,7 +194,7 @@ async fn a_fetch_waits_for_records_and_is_woken_by_them() {
             None,
             OffsetQuery::Latest,
             Isolation::ReadUncommitted,
-            &ottla_budget::Tenant::named("client"),
+            &ottla_ledger::Tenant::named("client"),
             soon(),
         )
         .await

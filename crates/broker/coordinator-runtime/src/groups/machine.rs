@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, convert::Infallible, fmt::Display};
 
 use bytes::Bytes;
 
-use ottla_budget::Tenant;
 use ottla_coordinator::{
     ClassicState, Coordinator, CoordinatorError, Effect, GroupError, GroupType, MembershipState,
     Now, OffsetsRecord, PersistToken, Reply, StateBudget,
 };
+use ottla_ledger::Tenant;
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, MonotonicMs, ProducerId};
 

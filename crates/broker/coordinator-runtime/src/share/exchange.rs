@@ -9,10 +9,10 @@ use std::{collections::BTreeMap, pin::pin, sync::Arc};
 use tokio::time::Instant;
 
 use ottla_broker::{FetchError, FetchedRecords, LeaderLog, OffsetQuery, RangeRead};
-use ottla_budget::Tenant;
 use ottla_coordinator::share::{
     AckBatch, AcquireLimit, Acquired, LogBatch, SessionView, ShareError, SyncTicket,
 };
+use ottla_ledger::Tenant;
 use ottla_types::{Offset, PartitionId};
 
 use super::{

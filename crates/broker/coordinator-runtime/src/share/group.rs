@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
 use ottla_broker::Isolation;
-use ottla_budget::Tenant;
 use ottla_coordinator::share::{ShareError, ShareLeader, SyncShareState, SyncTicket};
+use ottla_ledger::Tenant;
 use ottla_metadata::Image;
 use ottla_types::PartitionId;
 

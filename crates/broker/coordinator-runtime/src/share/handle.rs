@@ -6,10 +6,11 @@ use futures::{FutureExt, future::join_all};
 use parking_lot::Mutex;
 
 use ottla_broker::BrokerHandle;
-use ottla_budget::{Budget, Tenant, Usage};
+use ottla_budget::Budget;
 use ottla_coordinator::share::{
     ConnectionId, SessionUpdate, SessionView, ShareError, ShareSessions,
 };
+use ottla_ledger::{Tenant, Usage};
 use ottla_types::{BrokerId, Offset, PartitionId};
 
 use super::{

@@ -4,13 +4,13 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 
-use ottla_budget::Tenant;
 use ottla_coordinator::{
     CoordinatorError, Effect, Now, PersistToken, StateBudget,
     transaction::{
         Cluster, Route, TxnCompletion, TxnCoordinator, TxnError, TxnOutbound, TxnRecord, TxnReply,
     },
 };
+use ottla_ledger::Tenant;
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId, PartitionIndex, ProducerId};
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 
 use crate::{
     GroupError, GroupOwner, OffsetsRecord, PersistToken, StateBudget,

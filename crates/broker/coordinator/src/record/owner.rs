@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 
 use crate::codec::{DecodeError, EncodeError, ReadOwned, Reader, put_bytes};
 

@@ -175,7 +175,7 @@ fn golden_records_of_ottlas_own_types() {
     let owner = OffsetsRecord::Owner {
         group_id: group_id(),
         value: Some(GroupOwner {
-            tenant: ottla_budget::Tenant::named("User:a"),
+            tenant: ottla_ledger::Tenant::named("User:a"),
             member_bytes: 7,
         }),
     };

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_types::{Offset, PartitionId, PartitionIndex, ProducerId};
 
 use super::{consumers::beat, world::*};

@@ -1,6 +1,6 @@
 //! Tests of committing, fetching and expiring offsets.
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, ProducerId, TopicId};
 
 use super::world::*;

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_budget::{Ledger, Tenant, Usage};
+use ottla_ledger::{Ledger, Tenant, Usage};
 use ottla_types::PartitionId;
 
 use super::api::{SessionId, ShareError};

@@ -4,7 +4,7 @@ mod faults;
 
 use std::ops::Range;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_types::{MonotonicMs, Offset, PartitionId, PartitionIndex, TopicId};
 
 use super::*;

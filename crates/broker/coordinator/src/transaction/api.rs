@@ -1,6 +1,6 @@
 //! The inputs, outputs and errors of the transaction coordinator.
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_types::{
     BrokerId, LeaderEpoch, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TxnState,
     WallClockMs,

@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_records::{read_varlong, write_varlong};
 use ottla_types::{ProducerId, TxnState, WallClockMs};
 

@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_types::{LeaderEpoch, MonotonicMs};
 
 use crate::{

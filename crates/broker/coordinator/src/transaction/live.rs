@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, MonotonicMs, ProducerId, TxnState};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, TxnState, WallClockMs};
 
 use crate::memory::{Cost, entry, heap};

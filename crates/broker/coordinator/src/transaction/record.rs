@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes};
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_types::{PartitionIndex, ProducerId, TxnState, WallClockMs};
 
 use crate::codec::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{PartitionId, PartitionIndex, ProducerId, TxnState, WallClockMs};
 

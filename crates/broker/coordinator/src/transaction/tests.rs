@@ -379,7 +379,7 @@ fn a_tenant_at_its_limit_of_transactional_ids_can_still_run_transactions() {
     let budget = crate::StateBudget::new(["stored", "active"], 100_000);
     let mut world = World::with_budget(budget.clone());
     let fill = |world: &mut World, tenant: &str| {
-        let caller = ottla_budget::Tenant::named(tenant);
+        let caller = ottla_ledger::Tenant::named(tenant);
         world.coordinator.set_caller(Some(caller));
         let refused = (0..1_000).find(|number| {
             let request = TxnRequest::Init(InitProducer {

@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_types::{MonotonicMs, PartitionId};
 
 use super::{

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
-use ottla_budget::Tenant;
 use ottla_coordinator::MemberState;
+use ottla_ledger::Tenant;
 use ottla_stats::RecordLocation;
 use ottla_types::{GroupState, GroupType, LeaderEpoch, PartitionId};
 

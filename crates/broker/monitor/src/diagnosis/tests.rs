@@ -4,8 +4,8 @@
 use std::{net::IpAddr, ops::Range, sync::Arc, time::Duration};
 
 use ottla_access::{Operation, Resource};
-use ottla_budget::Tenant;
 use ottla_coordinator::MemberState;
+use ottla_ledger::Tenant;
 use ottla_rpc::convert::partition_id;
 use ottla_types::{Cause, GroupState, GroupStatus, GroupType, LeaderEpoch, Offset, PartitionId};
 

@@ -8,7 +8,8 @@ use std::{
 
 use futures::future::join_all;
 
-use ottla_budget::{Ledger, background};
+use ottla_budget::background;
+use ottla_ledger::Ledger;
 use ottla_metadata::Image;
 use ottla_stats::Diagnosis;
 use ottla_types::MonotonicMs;

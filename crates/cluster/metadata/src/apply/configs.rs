@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_budget::Ledger;
+use ottla_ledger::Ledger;
 
 use super::{
     MetadataDelta, Occurrences,

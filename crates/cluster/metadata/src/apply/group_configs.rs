@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_budget::{Ledger, Tenant};
+use ottla_ledger::{Ledger, Tenant};
 
 use crate::{CommandError, ConfigResource, Image};
 

@@ -11,7 +11,7 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
-use ottla_budget::{Ledger, Tenant, Usage};
+use ottla_ledger::{Ledger, Tenant, Usage};
 use ottla_types::BrokerId;
 
 use super::MetadataDelta;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_budget::{Ledger, Tenant};
+use ottla_ledger::{Ledger, Tenant};
 
 use super::MetadataDelta;
 use crate::{CommandError, ConfigResource, Image};

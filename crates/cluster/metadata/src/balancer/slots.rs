@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_budget::{Ledger, Tenant};
+use ottla_ledger::{Ledger, Tenant};
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{BrokerRecord, Image, PartitionRecord};

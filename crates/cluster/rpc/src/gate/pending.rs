@@ -3,7 +3,7 @@
 
 use std::{cmp::Reverse, net::IpAddr};
 
-use ottla_budget::{Ledger, Tenant, Usage};
+use ottla_ledger::{Ledger, Tenant, Usage};
 use tokio::sync::oneshot;
 
 pub(super) const PENDING_MAX: usize = 256;

@@ -28,7 +28,8 @@ use std::{
 use bytes::BytesMut;
 use futures::future::BoxFuture;
 
-use ottla_budget::{Budget, Lease, Tenant, Usage};
+use ottla_budget::{Budget, Lease};
+use ottla_ledger::{Tenant, Usage};
 
 use super::frame_clock::Pace;
 

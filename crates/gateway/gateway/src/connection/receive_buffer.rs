@@ -9,7 +9,8 @@ use std::io;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
-use ottla_budget::{Budget, Lease, Tenant};
+use ottla_budget::{Budget, Lease};
+use ottla_ledger::Tenant;
 
 /// The buffer size that is not charged, and the bytes that are read between two checks of the size.
 const FREE_BYTES: usize = 256 << 10;

@@ -4,7 +4,8 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use ottla_budget::{Budget, Tenant};
+use ottla_budget::Budget;
+use ottla_ledger::Tenant;
 use ottla_wire::{Api, Chunk};
 
 use super::memory::MemoryPermit;

@@ -8,7 +8,8 @@
 
 use std::task::{Context, Poll, ready};
 
-use ottla_budget::{Budget, Lease, Tenant};
+use ottla_budget::{Budget, Lease};
+use ottla_ledger::Tenant;
 
 use super::memory::PendingLease;
 

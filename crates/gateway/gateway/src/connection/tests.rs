@@ -11,7 +11,7 @@ use tokio::{
     sync::Notify,
 };
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_wire::Api;
 
 use super::*;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use ottla_broker::QuietPartitions;
-use ottla_budget::{Tenant, Usage};
+use ottla_ledger::{Tenant, Usage};
 
 use super::{
     SessionError,

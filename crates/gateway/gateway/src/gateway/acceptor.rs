@@ -15,8 +15,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-use ottla_budget::Tenant;
 use ottla_config::{ConnectionLimits, ListenerLimits};
+use ottla_ledger::Tenant;
 use ottla_security::{
     AuthError, ListenerSecurity, Principal, SecurityProtocol, Stream, audit_login,
 };

@@ -17,7 +17,8 @@ use futures::future::BoxFuture;
 use tokio::io::AsyncWrite;
 
 use ottla_broker::without_waiting;
-use ottla_budget::{Budget, Tenant};
+use ottla_budget::Budget;
+use ottla_ledger::Tenant;
 use ottla_wire::Chunk;
 
 use super::{FileSlice, Outbox};

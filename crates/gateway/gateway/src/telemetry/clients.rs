@@ -11,7 +11,8 @@ use std::{
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use ottla_budget::{Budget, Usage};
+use ottla_budget::Budget;
+use ottla_ledger::Usage;
 use ottla_monitor::Activity;
 use ottla_types::MonotonicMs;
 
@@ -267,7 +268,7 @@ impl Clients {
 mod tests {
     use std::net::SocketAddr;
 
-    use ottla_budget::Tenant;
+    use ottla_ledger::Tenant;
     use prost::encoding::bytes::encode;
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 
 /// Who a connection belongs to, as client listings and client metrics show it.
 #[derive(Clone, Debug)]

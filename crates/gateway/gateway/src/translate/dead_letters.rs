@@ -204,7 +204,7 @@ fn creation(
         ("message.timestamp.type", "CreateTime"),
         ("cleanup.policy", "delete"),
     ];
-    let tenant = owner.map(|owner| ottla_budget::Tenant::of(owner.principal, owner.address));
+    let tenant = owner.map(|owner| ottla_ledger::Tenant::of(owner.principal, owner.address));
     CreateTopic {
         name: name.to_owned(),
         topic_id: fresh_topic_id(),

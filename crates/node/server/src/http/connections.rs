@@ -16,7 +16,8 @@ use std::{
     time::Duration,
 };
 
-use ottla_budget::{Budget, Lease, Ledger, Tenant, Usage};
+use ottla_budget::{Budget, Lease};
+use ottla_ledger::{Ledger, Tenant, Usage};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ottla_budget::Usage;
+use ottla_ledger::Usage;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::encode::{counter_family, gauge_family};

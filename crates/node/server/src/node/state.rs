@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 
 use ottla_admin::{Admin, Loggers};
 use ottla_broker::{BrokerHandle, BrokerState, Clock, Staleness};
-use ottla_budget::Usage;
 use ottla_config::{MetricsConfig, ServerConfig};
 use ottla_controller::ControllerHandle;
 use ottla_coordinator_runtime::{
@@ -21,6 +20,7 @@ use ottla_coordinator_runtime::{
 };
 use ottla_events::Events;
 use ottla_gateway::{GatewayMetrics, telemetry::Clients};
+use ottla_ledger::Usage;
 use ottla_metadata::{CatchUp, Degradation, Image};
 use ottla_mirror::Mirrors;
 use ottla_monitor::Monitor;

@@ -10,8 +10,8 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use ottla_access::{Operation, Resource, Subject};
-use ottla_budget::Tenant;
 use ottla_console::{Conditions, Refusal, is_same_origin};
+use ottla_ledger::Tenant;
 use ottla_registry::{Caller, Error, Registry};
 use ottla_security::Principal;
 

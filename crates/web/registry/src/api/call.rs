@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use serde_json::Value;
 
 use ottla_access::{Operation, Resource};
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 
 use crate::{
     candidate::Proceed,

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use ottla_access::{Operation, Resource};
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 
 use super::{call::Reply, routes};
 use crate::{Caller, Error, Snapshot, candidate::Proceed, state::State, subject::context_of};

@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use ottla_budget::{Ledger, Tenant, Usage};
+use ottla_ledger::{Ledger, Tenant, Usage};
 
 use crate::{
     error::{Code, Result},

@@ -7,11 +7,11 @@ use std::{
 
 use uuid::Uuid;
 
-use ottla_budget::Tenant;
 use ottla_client::{
     Admin, AdminError, ClientConfig, ConfigError, ConsumerRecord, ErrorCode, IsolationLevel,
     NewTopic, OffsetSpec, TopicId, TopicPartition,
 };
+use ottla_ledger::Tenant;
 
 use crate::{
     error::{Code, Result},

@@ -130,7 +130,7 @@ impl Sim {
                     None,
                     query,
                     isolation,
-                    &ottla_budget::Tenant::named("client"),
+                    &ottla_ledger::Tenant::named("client"),
                     deadline,
                 )
                 .await;

@@ -87,7 +87,7 @@ fn a_deposed_leader_does_not_report_its_stale_log_end() {
                 None,
                 query,
                 Isolation::ReadUncommitted,
-                &ottla_budget::Tenant::named("client"),
+                &ottla_ledger::Tenant::named("client"),
                 deadline,
             ))
         };

@@ -28,7 +28,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-access", &[]),
     ("ottla-stats", &["types"]),
     ("ottla-tasks", &["types"]),
-    ("ottla-budget", &["tasks"]),
+    ("ottla-ledger", &[]),
+    ("ottla-budget", &["ledger", "tasks"]),
     // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
     ("ottla-golden", &["types"]),
@@ -39,7 +40,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-metadata",
         &[
-            "budget",
+            "ledger",
             "types",
             "access",
             "mutants",
@@ -49,11 +50,11 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "ottla-coordinator",
-        &["budget", "types", "mutants", "records"],
+        &["ledger", "types", "mutants", "records"],
     ),
     // Checks replica snapshots from the simulator or from `ottla cluster debug-check`.
     ("ottla-invariants", &["types", "records"]),
-    ("ottla-security", &["budget", "types"]),
+    ("ottla-security", &["ledger", "types"]),
     ("ottla-storage", &["types", "format", "mutants", "records"]),
     // One replica knows neither the metadata, the bucket nor a runtime
     // (docs/internals/replication.md#replica-policy).
@@ -61,6 +62,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-partition",
         &[
             "budget",
+            "ledger",
             "types",
             "stats",
             "mutants",
@@ -72,16 +74,16 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-rpc",
         &[
-            "tasks", "budget", "types", "records", "security", "metadata",
+            "tasks", "budget", "ledger", "types", "records", "security", "metadata",
         ],
     ),
     ("ottla-wire", &["types", "records"]),
     ("ottla-config", &["types", "security", "access", "records"]),
-    ("ottla-events", &["budget", "types", "metadata"]),
+    ("ottla-events", &["ledger", "types", "metadata"]),
     (
         "ottla-bucket",
         &[
-            "budget", "types", "format", "records", "metadata", "security",
+            "budget", "ledger", "types", "format", "records", "metadata", "security",
         ],
     ),
     (
@@ -94,6 +96,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "tasks",
             "events",
             "budget",
+            "ledger",
             "types",
             "access",
             "mutants",
@@ -114,6 +117,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "tasks",
             "events",
             "budget",
+            "ledger",
             "types",
             "format",
             "mutants",
@@ -131,6 +135,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "mutants",
             "tasks",
             "budget",
+            "ledger",
             "types",
             "records",
             "metadata",
@@ -148,6 +153,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "access",
             "budget",
+            "ledger",
             "types",
             "stats",
             "metadata",
@@ -193,13 +199,13 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-search", &["records"]),
     (
         "ottla-registry",
-        &["tasks", "budget", "access", "schema", "client"],
+        &["tasks", "budget", "ledger", "access", "schema", "client"],
     ),
     (
         "ottla-console",
         &[
-            "tasks", "budget", "access", "schema", "client", "registry", "metadata", "records",
-            "search", "security", "stats",
+            "tasks", "budget", "ledger", "access", "schema", "client", "registry", "metadata",
+            "records", "search", "security", "stats",
         ],
     ),
     // Checks operation histories independently of the implementation.
@@ -216,7 +222,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "tasks",
             "client",
             "mirror",
-            "budget",
+            "ledger",
             "types",
             "mutants",
             "records",
@@ -240,6 +246,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "monitor",
             "tasks",
             "budget",
+            "ledger",
             "types",
             "security",
             "access",
@@ -281,6 +288,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "tasks",
             "events",
             "budget",
+            "ledger",
             "types",
             "format",
             "security",

@@ -2,8 +2,8 @@
 //!
 //! Pure: the time and the state of the time share are inputs.
 
-use ottla_budget::Tenant;
 use ottla_config::ThreadConfig;
+use ottla_ledger::Tenant;
 use ottla_partition::Window;
 use ottla_types::{MonotonicMs, TopicId};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use ottla_budget::Tenant;
+use ottla_ledger::Tenant;
 use ottla_partition::Now;
 use ottla_types::PartitionId;
 

@@ -246,7 +246,7 @@ impl World {
             return;
         }
         let pending = Box::pin(async move {
-            let tenant = ottla_budget::Tenant::named("client");
+            let tenant = ottla_ledger::Tenant::named("client");
             let latest = broker.list_offset(
                 id,
                 None,

@@ -3,8 +3,8 @@
 use futures::{FutureExt as _, future::BoxFuture};
 
 use ottla_broker::AppendCondition;
-use ottla_budget::Tenant;
 use ottla_config::{SchemaValidation, SubjectStrategy};
+use ottla_ledger::Tenant;
 use ottla_records::{BatchBuilder, BatchHeader};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 

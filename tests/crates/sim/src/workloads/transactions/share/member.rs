@@ -148,14 +148,14 @@ async fn serve(sim: Sim, fetch: Fetch) -> Option<Vec<i64>> {
             member_id: fetch.member.to_string(),
             group_id: GROUP.to_owned(),
         },
-        tenant: ottla_budget::Tenant::named("consumer"),
+        tenant: ottla_ledger::Tenant::named("consumer"),
         connection: ConnectionId(fetch.member),
         epoch: 0,
         added: vec![id],
         forgotten: Vec::new(),
     };
     let mut request = ShareRequest {
-        tenant: ottla_budget::Tenant::named("sim"),
+        tenant: ottla_ledger::Tenant::named("sim"),
         session: shares.update_session(&update, true).ok()?,
         acks: (!fetch.acks.is_empty())
             .then(|| (id, fetch.acks.clone()))

@@ -92,7 +92,10 @@ impl Ledger {
         amount == 0 || self.is_within_share(tenant, amount)
     }
 
-    pub(crate) fn is_within_share(&self, tenant: &Tenant, amount: usize) -> bool {
+    /// Like [`Ledger::admits`], but false for an `amount` of zero if the tenant is already beyond
+    /// its share.
+    #[must_use]
+    pub fn is_within_share(&self, tenant: &Tenant, amount: usize) -> bool {
         let held = self.held(tenant).saturating_add(amount);
         let free = self.capacity.checked_sub(self.used.saturating_add(amount));
         free.is_some_and(|free| held == 1 || held <= free.saturating_mul(ALPHA))
