@@ -56,10 +56,9 @@ impl Partition {
         let is_paced =
             self.replica.leader().is_some() && self.settings.flush_mode == FlushMode::Fsync;
         let taken = match self.log.owner().filter(|_| is_paced) {
-            Some(owner) => {
-                self.produces
-                    .take_first(self.flush.appendable_bytes(), env.held_batches(), owner)
-            }
+            Some(owner) => self
+                .produces
+                .take_first(self.flush.appendable_bytes(), env, owner),
             None => self.produces.take_all(),
         };
         let replicas = self.replica.leader().map(|leader| leader.replicas().len());

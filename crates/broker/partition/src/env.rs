@@ -5,7 +5,6 @@ use std::{fmt::Display, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
-use ottla_budget::Budget;
 use ottla_ledger::Tenant;
 use ottla_replication::{IsrProposal, reset::Stray};
 use ottla_stats::BrokerMetrics;
@@ -34,8 +33,9 @@ pub trait Env {
     /// Returns the wall-clock time, with the bounds that the other nodes' clocks confirm.
     fn time(&self) -> ClusterTime;
 
-    /// Returns the limit on the batches that wait for their log's flush window, across all shards.
-    fn held_batches(&self) -> &Budget;
+    /// Opens an empty charge against the limit that all shards share for the batches that wait for
+    /// their log's flush window.
+    fn charge_held_batches(&self, owner: &Tenant) -> Box<dyn Charge>;
 
     fn report(&self, replica: &PartitionHandle, report: Report);
     fn notify(&self, replica: &PartitionHandle, notice: Notice<'_>);
@@ -115,6 +115,13 @@ pub type ReadChunk = dyn Fn() -> Result<(Bytes, Offset), ReadError> + Send;
 pub type FinishChunk = dyn FnOnce(Result<(Bytes, Offset), ReadError>) -> ChunkRead + Send;
 /// Calling this makes a deferred flush run at once. Dropping it cancels a flush that has not begun.
 pub type DeferredFlush = Box<dyn FnOnce() + Send>;
+
+/// Memory that is charged to a tenant until this is dropped.
+pub trait Charge: Send {
+    /// Changes the charged bytes, even beyond the tenant's share.
+    fn resize(&mut self, bytes: usize);
+    fn is_within_share(&self) -> bool;
+}
 
 /// The log directory of a replica, and the state that its replicas share.
 pub trait Disk: Send + Sync {

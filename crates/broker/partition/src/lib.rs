@@ -70,8 +70,8 @@ pub use append_condition::{AppendCondition, VerificationGuard};
 pub use cleaning::Pass;
 pub use completion::{Completion, PendingBatch, ProduceResult, Resend, Ticket};
 pub use env::{
-    CleanerShare, Config, DeferredFlush, Disk, Env, FinishChunk, Flush, LogSettings, Notice,
-    ReadChunk, Report, Reserves, Writer,
+    Charge, CleanerShare, Config, DeferredFlush, Disk, Env, FinishChunk, Flush, LogSettings,
+    Notice, ReadChunk, Report, Reserves, Writer,
 };
 pub use handle::{LogCounts, PartitionHandle, Watcher};
 pub use idle::Activity;

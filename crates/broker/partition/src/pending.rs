@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
-use ottla_budget::{Budget, Lease};
 use ottla_ledger::Tenant;
 use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
@@ -16,6 +15,7 @@ use crate::{
     api::{Acks, ProduceError, Produced},
     completion::{Resend, Ticket},
     context::Context,
+    env::{Charge, Env},
     input::ProduceInput,
     log::LocalLog,
     undecided::{UndecidedBatches, WaitingProduce},
@@ -40,7 +40,7 @@ pub(crate) struct PendingProduces {
 struct HeldBatches {
     /// The number of held batches, which are at the front of the queue.
     count: usize,
-    lease: Lease,
+    charge: Box<dyn Charge>,
 }
 
 /// Batches that have left the queue, in their order.
@@ -81,7 +81,7 @@ impl PendingProduces {
     pub(crate) fn take_first(
         &mut self,
         bytes: usize,
-        budget: &Budget,
+        env: &dyn Env,
         owner: &Tenant,
     ) -> TakenBatches {
         if self.queued_bytes <= bytes {
@@ -95,11 +95,11 @@ impl PendingProduces {
         }
         self.queued_bytes -= taken_bytes;
         let held = self.held.get_or_insert_with(|| {
-            let lease = budget.charge(owner, 0);
-            Box::new(HeldBatches { count: 0, lease })
+            let charge = env.charge_held_batches(owner);
+            Box::new(HeldBatches { count: 0, charge })
         });
-        held.lease.resize(self.queued_bytes);
-        if !held.lease.is_within_share() {
+        held.charge.resize(self.queued_bytes);
+        if !held.charge.is_within_share() {
             let batches = self.take_queued();
             return TakenBatches {
                 batches,
@@ -107,7 +107,7 @@ impl PendingProduces {
             };
         }
         // Copy each held batch. It is a slice of its whole request's buffer, and would otherwise
-        // keep more memory alive than the lease accounts for.
+        // keep more memory alive than the charge accounts for.
         for newly_held in &mut self.queued[held.count.max(count)..] {
             newly_held.batch = BytesMut::from(&newly_held.batch[..]);
         }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use ottla_budget::Budget;
+use ottla_budget::{Budget, Lease};
 use ottla_controller_client::ControllerClient;
 use ottla_ledger::Tenant;
 use ottla_metadata::{ComparedLog, Comparison};
 use ottla_partition::{
-    CleanerShare, Config, DeferredFlush, Env, FinishChunk, Flush, Grant, Notice, PartitionHandle,
-    Progress, ReadChunk, Report, RoleLog, Stream,
+    Charge, CleanerShare, Config, DeferredFlush, Env, FinishChunk, Flush, Grant, Notice,
+    PartitionHandle, Progress, ReadChunk, Report, RoleLog, Stream,
 };
 use ottla_rpc::{block, convert};
 use ottla_storage::without_waiting;
@@ -67,6 +67,19 @@ pub(crate) struct Peers {
     pub(crate) throttle: Arc<ReplicationThrottle>,
 }
 
+/// One partition's part of [`ShardEnv::held_batches`].
+struct HeldBytes(Lease);
+
+impl Charge for HeldBytes {
+    fn resize(&mut self, bytes: usize) {
+        self.0.resize(bytes);
+    }
+
+    fn is_within_share(&self) -> bool {
+        self.0.is_within_share()
+    }
+}
+
 impl Env for ShardEnv {
     fn config(&self) -> &Config {
         &self.for_replicas
@@ -88,8 +101,8 @@ impl Env for ShardEnv {
         self.controller_client.time()
     }
 
-    fn held_batches(&self) -> &Budget {
-        &self.held_batches
+    fn charge_held_batches(&self, owner: &Tenant) -> Box<dyn Charge> {
+        Box::new(HeldBytes(self.held_batches.charge(owner, 0)))
     }
 
     fn report(&self, replica: &PartitionHandle, report: Report) {

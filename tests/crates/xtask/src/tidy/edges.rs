@@ -61,7 +61,6 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-partition",
         &[
-            "budget",
             "ledger",
             "types",
             "stats",
