@@ -1,5 +1,6 @@
 //! Structural checks of the workspace that the compiler and clippy do not cover.
 
+mod cargo;
 mod coverage;
 mod docstrings;
 mod edges;
@@ -7,6 +8,7 @@ mod errors;
 mod files;
 pub(crate) mod modules;
 mod replica;
+mod runtime;
 
 use anyhow::{Result, bail};
 
@@ -19,6 +21,7 @@ pub(crate) fn run() -> Result<()> {
     problems.extend(files::check()?);
     problems.extend(modules::check()?);
     problems.extend(replica::check()?);
+    problems.extend(runtime::check()?);
     for problem in &problems {
         eprintln!("tidy: {problem}");
     }

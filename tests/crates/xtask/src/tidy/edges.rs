@@ -3,10 +3,12 @@
 //! A crate may depend only on lower layers. Adding an edge is a design change and needs its own
 //! commit with a rationale.
 
-use std::{path::Path, process::Command};
+use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::Value;
+
+use super::cargo;
 
 /// Crates exempt from dependency rules: one only unifies features, and the other fuzzes every
 /// decoder.
@@ -432,14 +434,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
 ];
 
 pub(crate) fn check() -> Result<Vec<String>> {
-    let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--format-version=1", "--no-deps", "--offline"])
-        .current_dir(crate::root())
-        .output()
-        .context("run cargo metadata")?;
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "cargo metadata: {stderr}");
-    let metadata: Value = serde_json::from_slice(&output.stdout).context("parse cargo metadata")?;
+    let metadata = cargo::metadata(&["--no-deps", "--offline"])?;
     Ok(check_packages(
         metadata["packages"]
             .as_array()
