@@ -5,7 +5,7 @@
 //!   writer.
 //! * A rejected command, or a rejected item of a command, has no effect.
 //! * At a released feature level, a command yields the same records in every version, because old
-//!   and new controllers apply the same log. A change of behaviour checks [`Image::level`]
+//!   and new controllers apply the same log. A change of behaviour is named in `decision.rs`
 //!   (docs/internals/metadata.md#feature-levels).
 
 mod access;

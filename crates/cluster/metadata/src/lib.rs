@@ -22,6 +22,7 @@ mod cloned;
 pub mod codec;
 mod command;
 mod config_resource;
+mod decision;
 mod degradation;
 mod demotion;
 pub mod detector;

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use ottla_types::{BrokerId, FlushMode, Level};
+use ottla_types::{BrokerId, FlushMode};
 
+use crate::decision::Decision;
 use crate::partition::TopicRules;
 use crate::{ConfigResource, Image};
 
@@ -72,7 +73,8 @@ impl Image {
         let mut brokers = self.broker_files().filter_map(|(_, file)| file.get(key));
         self.dynamic(&ConfigResource::ControllerFile, key)
             .is_some_and(is_true)
-            && (self.level() < Level::V2 || brokers.all(|value| is_true(value)))
+            && (!Decision::BrokersVetoUncleanElections.applies_at(self.level())
+                || brokers.all(|value| is_true(value)))
     }
 
     /// Returns a topic's flush mode on a broker, or `unset` if no dynamic config selects one.

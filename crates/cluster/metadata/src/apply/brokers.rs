@@ -9,10 +9,11 @@
 use std::collections::BTreeSet;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerEpoch, BrokerId, Level};
+use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
 use super::MetadataDelta;
+use crate::decision::Decision;
 use crate::elections::electable;
 use crate::partition::{DataState, DirectoryChange, Event, FoundLog, ReplicaEvent, Restart};
 use crate::{
@@ -47,8 +48,8 @@ impl MetadataDelta<'_> {
         // If the broker has or had several log directories, data loss is decided per replica, by
         // the directory that holds the replica (docs/internals/storage.md#several-disks).
         let change = former.as_ref().filter(|former| {
-            let had_several =
-                former.known_directories().len() > 1 && self.image.level() >= Level::V2;
+            let had_several = former.known_directories().len() > 1
+                && Decision::JudgeFormerDisksPerReplica.applies_at(self.image.level());
             had_several || !registration.directory_epochs.is_empty()
         });
         let former_directory_ids = change.map_or_else(Vec::new, |former| {
@@ -306,7 +307,7 @@ impl MetadataDelta<'_> {
             return Outcome::Refused(CommandError::InvalidRequest(reason));
         }
         let replicas = self.image.partitions_of(broker_id).count();
-        if replicas > 0 && self.image.level() >= Level::V2 {
+        if replicas > 0 && Decision::DecommissionOnUnregister.applies_at(self.image.level()) {
             let requested = self.request_flag(broker_id, BrokerFlag::Decommissioning, true, live);
             return requested.map_or_else(Outcome::Refused, |()| Outcome::Done);
         }

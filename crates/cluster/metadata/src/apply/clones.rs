@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ottla_types::{Level, PartitionId, ProducerId};
+use ottla_types::{PartitionId, ProducerId};
 
 use super::MetadataDelta;
+use crate::decision::Decision;
 use crate::{CloneCut, CloneReport, Cloned, Outcome, Record};
 
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
@@ -16,7 +17,7 @@ impl MetadataDelta<'_> {
     /// Separates the original's producer ids and leader epochs from the clone's. No partition may have
     /// a leader.
     pub(super) fn cut_from_original(&mut self) {
-        if self.image.level() < Level::V5 {
+        if !Decision::CutCloneFromOriginal.applies_at(self.image.level()) {
             return;
         }
         let next = self.image.next_producer_id.get();

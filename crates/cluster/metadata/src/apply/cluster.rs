@@ -6,6 +6,7 @@ use ottla_types::{BrokerId, Level};
 use uuid::Uuid;
 
 use super::MetadataDelta;
+use crate::decision::Decision;
 use crate::{CommandError, Outcome, Record};
 
 impl MetadataDelta<'_> {
@@ -78,7 +79,7 @@ impl MetadataDelta<'_> {
         // Skip producer ids also in a new cluster: Kafka's producer ids start at zero, and a mirror
         // may later copy records with those ids into this cluster (guarantee `ids-never-reused`).
         let is_used = !self.image.history.is_empty() || self.image.next_producer_id.get() > 0;
-        if is_used || self.image.level() >= ottla_types::Level::V2 {
+        if is_used || Decision::SkipFirstProducerIds.applies_at(self.image.level()) {
             self.skip_producer_ids(activation);
         }
         let history = self.image.history.with(activation, index);

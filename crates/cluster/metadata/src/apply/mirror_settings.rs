@@ -6,9 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_types::Level;
-
 use super::MetadataDelta;
+use crate::decision::Decision;
 use crate::{
     AlterConfigOp, ConfigAlteration, ConfigResource, Mirror, Outcome, QuotaAlteration, Record,
     Setting, SettingValue, Settings,
@@ -93,7 +92,7 @@ impl MetadataDelta<'_> {
             .mirrors
             .iter()
             .filter(|(other, _)| *other != name);
-        self.image.level() >= Level::V3
+        Decision::MirrorSparesOtherAccess.applies_at(self.image.level())
             && key.is_access()
             && (self.image.setting(key).is_some()
                 || others

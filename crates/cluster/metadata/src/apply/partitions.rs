@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use ottla_placement::Striping;
-use ottla_types::{BrokerId, Level, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
 
 use super::{MetadataDelta, Occurrences};
+use crate::decision::Decision;
 use crate::elections::startable;
 use crate::internal::protection_message;
 use crate::partition::{Electable, PlacedBy};
@@ -194,8 +195,12 @@ impl MetadataDelta<'_> {
     ) {
         let level = self.image.level();
         let placed_by = match placed_by {
-            _ if level < Level::V2 => PlacedBy::Client,
-            PlacedBy::ControllerWithTooFewBrokers if level < Level::V5 => PlacedBy::Controller,
+            _ if !Decision::RecordPlacement.applies_at(level) => PlacedBy::Client,
+            PlacedBy::ControllerWithTooFewBrokers
+                if !Decision::RecordTooFewBrokers.applies_at(level) =>
+            {
+                PlacedBy::Controller
+            }
             placed_by => placed_by,
         };
         for (partition, replicas) in (first..).zip(placed) {

@@ -4,9 +4,8 @@
 //! The command that records a rollback also removes every stored release of the hold, so only a later
 //! release counts.
 
-use ottla_types::Level;
-
 use super::MetadataDelta;
+use crate::decision::Decision;
 use crate::{ConfigResource, Outcome, Record, Rollback, RollbackCause};
 
 /// The dynamic config whose value `false` releases the hold.
@@ -23,7 +22,7 @@ impl MetadataDelta<'_> {
     }
 
     pub(super) fn record_rollback(&mut self, index: u64, cause: RollbackCause) {
-        if self.image.level() < Level::V5 {
+        if !Decision::RecordRollback.applies_at(self.image.level()) {
             return;
         }
         self.emit(Record::Rollback(Rollback { cause, index }));

@@ -1,8 +1,9 @@
 //! Applies changes to SCRAM credentials.
 
-use ottla_types::{Level, ScramUser, SecretBytes};
+use ottla_types::{ScramUser, SecretBytes};
 
 use super::MetadataDelta;
+use crate::decision::Decision;
 use crate::{Outcome, Record, ScramChange};
 
 impl MetadataDelta<'_> {
@@ -26,7 +27,7 @@ impl MetadataDelta<'_> {
     /// without the credential can then still tell a deletion from a change of the password.
     pub(super) fn emit_scram_user(&mut self, name: &str, mut user: Option<ScramUser>) {
         if let Some(user) = &mut user
-            && self.image.level() >= Level::V5
+            && Decision::RecordCredentialCreation.applies_at(self.image.level())
         {
             let before = self.image.scram.users.get(name);
             let created = user.credentials.keys().filter_map(|mechanism| {
@@ -44,6 +45,7 @@ impl MetadataDelta<'_> {
 
 #[cfg(test)]
 mod tests {
+    use ottla_types::Level;
     use ottla_types::{BrokerId, ScramCredential, ScramMechanism::Sha256};
 
     use super::*;

@@ -13,9 +13,10 @@ use std::{
 };
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerId, Level, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
 
 use super::{MetadataDelta, topic_names::MetricNames};
+use crate::decision::Decision;
 use crate::elections::electable;
 use crate::partition::{Context, Electable, Event, FoundLog, InheritEvent, Restart, Undelete};
 use crate::{
@@ -147,7 +148,8 @@ impl MetadataDelta<'_> {
         for (&partition, before) in &topic.partitions {
             let mut registered = before.replicas().to_vec();
             registered.retain(|id| self.image.brokers.contains_key(id));
-            if registered.is_empty() && self.image.level() >= Level::V2 {
+            if registered.is_empty() && Decision::UndeleteNeedsBroker.applies_at(self.image.level())
+            {
                 return Err(no_complete_log(partition, before, &logs));
             }
             let undelete = Undelete {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use ottla_types::{BrokerId, Level, TopicId, validate_topic_name};
+use ottla_types::{BrokerId, TopicId, validate_topic_name};
 
 use super::configs::check_topic_configs;
 use super::partition_limit::cost_of_configs;
 use super::partitions::{Assignments, check_capacity, check_partition_total};
 use super::topic_names::{CLUSTER_METADATA, MetricNames, check_not_of_mirror};
 use super::{MetadataDelta, Occurrences, PARTITIONS_PER_REQUEST_MAX};
+use crate::decision::Decision;
 use crate::elections::startable;
 use crate::internal::protection_message;
 use crate::partition::{Electable, Event, PlacedBy, PlacementEvent};
@@ -153,7 +154,7 @@ impl MetadataDelta<'_> {
             let reason = format!("{CLUSTER_METADATA} is reserved");
             return Err(CommandError::InvalidRequest(reason));
         }
-        if self.image.level() >= Level::V2 && !topic.owner.is_empty() {
+        if Decision::ReserveMirrorPrefix.applies_at(self.image.level()) && !topic.owner.is_empty() {
             check_not_of_mirror(&topic.name)?;
         }
         validate_topic_name(&topic.name)

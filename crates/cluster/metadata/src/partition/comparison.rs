@@ -17,11 +17,12 @@ use ottla_types::{BrokerId, Level};
 
 use super::PartitionRecord;
 use super::context::Electable;
+use crate::decision::Decision;
 use crate::{ComparedLog, LogComparison, MissedOutage};
 
 /// Returns whether logs are compared after an outage at this feature level.
 pub(super) fn is_enabled(level: Level) -> bool {
-    level >= Level::V2 && !active(Mutant::TailNotCompared)
+    Decision::CompareLogsAfterOutage.applies_at(level) && !active(Mutant::TailNotCompared)
 }
 
 /// Records in `after` which replicas have missed an outage, and so must compare their log with the
@@ -75,7 +76,8 @@ pub(super) fn begin(
 ) {
     // A leader that was elected for its length is recovering until it has the min ISR. It never gets that
     // if all followers have longer logs, and wait for a comparison.
-    let yields_to_longer = !record.recovering || (record.possible_loss && level >= Level::V4);
+    let yields_to_longer = !record.recovering
+        || (record.possible_loss && Decision::RecoveringLeaderYields.applies_at(level));
     if record.missed_outage(candidate).is_some()
         && yields_to_longer
         && let Some(leader) = record.leader()

@@ -8,7 +8,7 @@
 mod lengths;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerId, Level};
+use ottla_types::BrokerId;
 
 use self::lengths::{complete_logs, longest_first, longest_logs};
 use super::PartitionRecord;
@@ -17,6 +17,7 @@ use super::context::{Context, Electable};
 use super::leadership::Leadership;
 use super::membership::{Departure, clear_elr_at_min_isr, leave, replace_isr};
 use super::replicas::{Replica, ReplicaState};
+use crate::decision::Decision;
 
 /// An election that a client or the controller asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +84,9 @@ fn awaits_report(record: &PartitionRecord, cx: Context<'_>) -> bool {
                 .iter()
                 .any(|log| log.broker_id == *id)
     };
-    cx.rules.level >= Level::V2 && record.awaits_all_logs() && record.replicas().iter().any(is_due)
+    Decision::AwaitReportsAfterRecovery.applies_at(cx.rules.level)
+        && record.awaits_all_logs()
+        && record.replicas().iter().any(is_due)
 }
 
 /// Elects a leader for a leaderless partition, if any replica qualifies.

@@ -15,6 +15,7 @@ use super::reassignment::forget_finished_move;
 use super::replicas::Replica;
 use super::restart::end_doubted_restore;
 use super::{PartitionRecord, Placement};
+use crate::decision::Decision;
 use crate::{MissedMarker, Promotion, RestoreSource};
 
 /// What a partition's log took over from an import, undelete, restore or promotion. Several can
@@ -197,7 +198,9 @@ fn resume(record: &mut PartitionRecord, undelete: Undelete<'_>, cx: Context<'_>)
     let has_left = undelete.registered.len() < record.replicas().len();
     let factor = record.final_replication_factor();
     let brokers = undelete.staying_brokers;
-    if undelete.level >= Level::V2 && (has_left || factor > brokers) {
+    if Decision::UndeleteReplacesReplicas.applies_at(undelete.level)
+        && (has_left || factor > brokers)
+    {
         // The balancer replaces the replicas of the brokers that have left or are leaving.
         record.placement.wanted_replicas = factor.min(brokers).max(1).try_into().ok();
     }

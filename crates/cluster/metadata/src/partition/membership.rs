@@ -6,6 +6,7 @@ use ottla_types::{BrokerId, FlushMode, Level};
 use super::PartitionRecord;
 use super::context::Context;
 use super::replicas::{Replica, ReplicaState};
+use crate::decision::Decision;
 
 /// Why a replica stops serving, which decides whether it can still be elected cleanly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,9 +37,12 @@ impl Departure {
         match self {
             // With fsync, every acknowledged record was on the disk before it failed. The replica is
             // not elected until its broker has recovered the log, and has reported any damage.
-            Departure::DiskFailed(FlushMode::Fsync) | Departure::Unwritten
-                if level >= Level::V4 =>
+            Departure::DiskFailed(FlushMode::Fsync)
+                if Decision::TrustSyncedLogOnFailedDisk.applies_at(level) =>
             {
+                Departure::Stopped
+            }
+            Departure::Unwritten if Decision::TrustUnwrittenLog.applies_at(level) => {
                 Departure::Stopped
             }
             other => other,
@@ -137,7 +141,7 @@ pub(super) fn leave(
 /// Returns whether the replica is in an ISR whose other members all lack a live session.
 fn leaves_no_live_member(record: &PartitionRecord, broker_id: BrokerId, cx: Context<'_>) -> bool {
     let stays = |member: &BrokerId| *member != broker_id && cx.electable.brokers.contains(member);
-    cx.rules.level >= Level::V3
+    Decision::DeposeDisconnectedLeader.applies_at(cx.rules.level)
         && record.isr().contains(&broker_id)
         && !record.isr().iter().any(stays)
         && !active(Mutant::AbsentLeaderKeepsIsr)

@@ -10,6 +10,7 @@ use super::membership::{Departure, leave};
 use super::offline::{self, DirectoryChange};
 use super::replicas::{Replica, ReplicaState};
 use super::{PartitionRecord, absent, comparison};
+use crate::decision::Decision;
 use crate::{BrokerRecord, Registration};
 
 /// The state in which a restarted broker found its data.
@@ -183,7 +184,7 @@ pub(super) fn on_quorum_recovery(record: &mut PartitionRecord, level: Level) {
         vacancy.recovered_isr.extend(members);
         if !vacancy.recovered_isr.is_empty() {
             vacancy.absent_logs.clear();
-        } else if level >= Level::V2 {
+        } else if Decision::DoubtAbsentLogsAfterRecovery.applies_at(level) {
             // The surviving controller may have missed that these absent logs came back, and that
             // more records were committed since.
             for log in &mut vacancy.absent_logs {
