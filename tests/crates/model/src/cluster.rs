@@ -1,4 +1,4 @@
-//! The brokers of the modelled cluster, and how they can crash.
+//! The brokers of the modelled cluster, how they can crash, and what they then find.
 
 use ottla_types::BrokerId;
 
@@ -14,4 +14,14 @@ pub(crate) enum Loss {
     Unflushed { kept: usize },
     /// The disk is replaced with an empty one.
     Disk,
+}
+
+/// What a starting broker finds of its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Found {
+    Opened,
+    /// There is no directory, and the disk shows that the log never had a record.
+    Unwritten,
+    /// The log cannot be opened until later.
+    Unopened,
 }

@@ -7,7 +7,7 @@ use std::{
 
 use ottla_metadata::{
     AlterPartition, AlterPartitionError, ClusterState, Command, CreateTopic, Demotion, Outcome,
-    PartitionRecord, Record, Registration,
+    PartitionRecord, Record, Registration, ReplicaCondition,
 };
 use ottla_replication::{Assignment, Fitness, IsrProposal, IsrResponse, Registered};
 use ottla_types::{
@@ -16,7 +16,7 @@ use ottla_types::{
 use uuid::Uuid;
 
 use crate::{
-    cluster::{BROKERS, Loss},
+    cluster::{BROKERS, Found, Loss},
     rules::{Guard, Rules},
 };
 
@@ -27,7 +27,9 @@ const INDEX_STEP: u64 = 1_000;
 /// An input to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Event {
-    /// A broker's heartbeat stream breaks.
+    /// A broker's heartbeat stream breaks, and the broker is not fenced yet.
+    Disconnect(BrokerId),
+    /// A broker's heartbeat stream breaks, if it has not already, and the broker is fenced.
     Fence(BrokerId),
     /// A broker reports that it is ready to serve.
     Unfence(BrokerId),
@@ -35,8 +37,13 @@ pub(crate) enum Event {
     Demote(BrokerId),
     /// A demoted broker has been healthy for long enough.
     Reinstate(BrokerId),
-    /// A broker registers after a restart.
-    Register(BrokerId, Loss),
+    /// A broker registers after a restart. A real broker registers a second time to report what it has
+    /// found, and is fenced in between.
+    Register(BrokerId, Loss, Found),
+    /// A broker reports that its disk has failed.
+    FailDisk(BrokerId),
+    /// A broker reports that it has opened a log that was offline.
+    ReportOpened(BrokerId),
     /// A leader proposes an ISR change.
     Alter(BrokerId, BrokerEpoch, IsrProposal),
 }
@@ -72,7 +79,7 @@ pub(crate) fn partition() -> PartitionId {
     }
 }
 
-pub(crate) fn directory_of(broker: BrokerId) -> Uuid {
+fn directory_of(broker: BrokerId) -> Uuid {
     Uuid::from_u128(broker.get().unsigned_abs().into())
 }
 
@@ -90,7 +97,10 @@ impl Controller {
             formation_id: Uuid::from_u128(1),
         });
         for broker in BROKERS {
-            controller.handle(rules, &Event::Register(broker, Loss::Nothing));
+            controller.handle(
+                rules,
+                &Event::Register(broker, Loss::Nothing, Found::Opened),
+            );
             controller.handle(rules, &Event::Unfence(broker));
         }
         let unclean = rules.is_disabled(Guard::ElectFromIsrOrElr).to_string();
@@ -114,6 +124,9 @@ impl Controller {
     /// Applies an event. Returns a response only for an ISR proposal.
     pub(crate) fn handle(&mut self, rules: &Rules, event: &Event) -> Option<IsrResponse> {
         match event {
+            Event::Disconnect(broker) => {
+                self.live.remove(broker);
+            }
             Event::Fence(broker) => {
                 self.live.remove(broker);
                 self.apply(Command::FenceBroker {
@@ -138,14 +151,45 @@ impl Controller {
                 self.set_demotions(*broker, vec![demotion]);
             }
             Event::Reinstate(broker) => self.set_demotions(*broker, Vec::new()),
-            Event::Register(broker, loss) => {
-                self.register(self.registration(rules, *broker, *loss))
+            Event::Register(broker, loss, found) => self.restart(rules, *broker, *loss, *found),
+            Event::FailDisk(broker) => {
+                self.apply(Command::FailDirectories {
+                    broker_id: *broker,
+                    broker_epoch: self.incarnation(*broker),
+                    directories: vec![directory_of(*broker)],
+                });
+            }
+            Event::ReportOpened(broker) => {
+                let id = partition();
+                let seen = vec![(id.partition, self.record().partition_epoch())];
+                self.apply(Command::ReportReplicas {
+                    broker_id: *broker,
+                    broker_epoch: self.incarnation(*broker),
+                    condition: ReplicaCondition::Found(directory_of(*broker)),
+                    replicas: [(id.topic_id, seen)].into(),
+                });
             }
             Event::Alter(broker, incarnation, proposal) => {
                 return Some(self.alter(rules, *broker, *incarnation, proposal));
             }
         }
         None
+    }
+
+    fn restart(&mut self, rules: &Rules, broker: BrokerId, loss: Loss, found: Found) {
+        let mut registration = self.registration(rules, broker, loss);
+        match found {
+            Found::Opened => {}
+            // A broker reports a missing log only if the metadata expects one.
+            Found::Unwritten if !self.record().is_complete_on(broker) => {}
+            Found::Unwritten => {
+                registration.missing = [partition()].into();
+                registration.unwritten = [partition()].into();
+                registration.unclean &= !rules.is_disabled(Guard::UnwrittenNeedsProof);
+            }
+            Found::Unopened => registration.unopened = [partition()].into(),
+        }
+        self.register(registration);
     }
 
     /// Registers a broker whose earlier heartbeat stream has ended.
@@ -177,14 +221,17 @@ impl Controller {
     pub(crate) fn registration(&self, rules: &Rules, broker: BrokerId, loss: Loss) -> Registration {
         let reports_loss = !rules.is_disabled(Guard::RemoveAfterUncleanRestart);
         let mode = rules.bounds.mode;
-        let power_cut = matches!(loss, Loss::Unflushed { .. }) && reports_loss;
+        let known = self.state.image().broker(broker);
+        // A failed disk loses unflushed records without a reboot, so the next start cannot tell.
+        let had_failed = known.is_some_and(|known| !known.offline_directories.is_empty());
+        let power_cut = matches!(loss, Loss::Unflushed { .. }) && reports_loss && !had_failed;
         let process = u128::from(self.state.image().index / INDEX_STEP);
         Registration {
             broker_id: broker,
             cluster_id: None,
             formation_id: None,
             incarnation: Uuid::from_u128(process),
-            replaces: self.state.image().broker(broker).map(|known| known.epoch),
+            replaces: known.map(|known| known.epoch),
             directory_ids: vec![directory_of(broker)],
             endpoints: Vec::new(),
             replication_address: String::new(),
@@ -258,6 +305,10 @@ impl Controller {
         broker.is_none_or(|broker| broker.fenced)
     }
 
+    pub(crate) fn is_live(&self, broker: BrokerId) -> bool {
+        self.live.contains(&broker)
+    }
+
     pub(crate) fn is_demoted(&self, broker: BrokerId) -> bool {
         let broker = self.state.image().broker(broker);
         broker.is_some_and(|broker| broker.demotion().is_some())
@@ -270,7 +321,7 @@ impl Controller {
             let broker = self.state.image().broker(*id)?;
             let registered = Registered {
                 epoch: broker.epoch,
-                eligible: broker.in_service(),
+                eligible: broker.in_service() && !record.is_offline_on(*id),
                 fitness: broker.demotion().map_or(Fitness::Fit, |_| Fitness::Demoted),
             };
             Some((*id, registered))

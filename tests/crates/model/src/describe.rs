@@ -49,7 +49,8 @@ fn describe(node: &Node) -> String {
     let log = format_log(&node.log);
     let durable = node.durable;
     let Some(replica) = &node.replica else {
-        return format!("broker {id}: down, log {log}");
+        let state = if node.is_unopened { "unopened" } else { "down" };
+        return format!("broker {id}: {state}, log {log}");
     };
     let role = match (node.leads(), node.follows()) {
         (Some(epoch), _) => format!("leads in epoch {epoch}"),

@@ -34,6 +34,7 @@ fn index_of(broker: &BrokerId) -> Option<usize> {
 /// Cached summary of one broker's state.
 pub(crate) struct NodeFacts {
     pub(crate) is_up: bool,
+    pub(crate) is_unopened: bool,
     pub(crate) leads: Option<Leading>,
     pub(crate) follows: Option<(usize, LeaderEpoch)>,
     /// Leader epoch and partition epoch of the broker's pending ISR proposal.
@@ -56,6 +57,7 @@ impl From<&Node> for NodeFacts {
         let proposal = node.proposal.as_ref();
         NodeFacts {
             is_up: node.replica.is_some(),
+            is_unopened: node.is_unopened,
             leads: leader.map(|leader| Leading {
                 epoch: leader.leader_epoch(),
                 committed: index(leader.high_watermark()),
@@ -75,7 +77,9 @@ pub(crate) struct RecordFacts {
     pub(crate) isr: Members,
     pub(crate) elr: Members,
     pub(crate) fenced: Members,
+    pub(crate) live: Members,
     pub(crate) demoted: Members,
+    pub(crate) offline: Members,
 }
 
 impl From<&Controller> for RecordFacts {
@@ -83,6 +87,8 @@ impl From<&Controller> for RecordFacts {
         let record = controller.record();
         let fenced = BROKERS.iter().filter(|id| controller.is_fenced(**id));
         let demoted = BROKERS.iter().filter(|id| controller.is_demoted(**id));
+        let live = BROKERS.iter().filter(|id| controller.is_live(**id));
+        let offline = BROKERS.iter().filter(|id| record.is_offline_on(**id));
         RecordFacts {
             leader_epoch: record.leader_epoch(),
             partition_epoch: record.partition_epoch(),
@@ -90,7 +96,9 @@ impl From<&Controller> for RecordFacts {
             isr: Members::of(record.isr().iter()),
             elr: Members::of(record.elr().iter()),
             fenced: Members::of(fenced),
+            live: Members::of(live),
             demoted: Members::of(demoted),
+            offline: Members::of(offline),
         }
     }
 }

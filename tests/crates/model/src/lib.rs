@@ -3,8 +3,9 @@
 //! `monotonic-offsets`, `safe-truncation`).
 //!
 //! Three brokers and a controller run the production state machines (`ottla_replication::Replica`,
-//! `ottla_metadata::ClusterState`), so the model cannot drift from the code. `node.rs` is a minimal
-//! version of the glue that `crates/broker/broker` puts around a replica.
+//! `ottla_metadata::ClusterState`) at the newest feature level, so the model cannot drift from the
+//! code. `node.rs` is a minimal version of the glue that `crates/broker/broker` puts around a
+//! replica.
 //!
 //! Running the state machines for millions of states would take hours. Instead, components are
 //! interned and a state is a few ids (`world.rs`), so each machine runs once per distinct component

@@ -30,11 +30,17 @@ struct Arguments {
     /// Maximum number of demotions of a broker that keeps running
     #[arg(long, default_value_t = 0)]
     demotions: u8,
+    /// Maximum number of heartbeat streams that break before their broker is fenced
+    #[arg(long, default_value_t = 0)]
+    disconnects: u8,
+    /// Maximum number of failed disks and of logs that cannot be opened (needs --crashes 1)
+    #[arg(long, default_value_t = 0)]
+    disk_faults: u8,
     /// Stop after this many states (100 million need about 8 GiB)
     #[arg(long, default_value_t = 50_000_000)]
     states_max: usize,
     /// Disable the protocol safeguard with this number, using bounds that expose the resulting bug
-    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7))]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=8))]
     without: Option<u8>,
 }
 
@@ -65,6 +71,8 @@ fn main() -> ExitCode {
     ];
     let requested = Bounds {
         demotions: arguments.demotions,
+        disconnects: arguments.disconnects,
+        disk_faults: arguments.disk_faults,
         states_max: arguments.states_max,
         ..Bounds::new(mode, counts)
     };

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::cluster::{BROKERS, Loss};
+use crate::cluster::{BROKERS, Found, Loss};
 
 /// A state transition. Brokers are identified by their index in the replica assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +13,11 @@ pub(crate) enum Move {
     FlushLate(usize),
     LagTimeout(usize),
     Stop(usize, Loss),
-    Start(usize),
+    Start(usize, Found),
+    Open(usize),
+    ReportOpened(usize),
+    FailDisk(usize),
+    Disconnect(usize),
     Fence(usize),
     Unfence(usize),
     Demote(usize),
@@ -49,7 +53,18 @@ impl fmt::Display for Move {
                 )
             }
             Move::Stop(at, Loss::Disk) => write!(f, "broker {} loses its disk", name(at)),
-            Move::Start(at) => write!(f, "broker {} starts and is registered", name(at)),
+            Move::Start(at, found) => {
+                let log = match found {
+                    Found::Opened => "its log",
+                    Found::Unwritten => "a log that it has never written",
+                    Found::Unopened => "a log that it cannot open",
+                };
+                write!(f, "broker {} starts and registers with {log}", name(at))
+            }
+            Move::Open(at) => write!(f, "broker {} opens its log", name(at)),
+            Move::ReportOpened(at) => write!(f, "broker {} reports its log as found", name(at)),
+            Move::FailDisk(at) => write!(f, "broker {} reports that its disk has failed", name(at)),
+            Move::Disconnect(at) => write!(f, "broker {} loses its heartbeat stream", name(at)),
             Move::Fence(at) => write!(f, "the controller fences broker {}", name(at)),
             Move::Unfence(at) => write!(f, "the controller unfences broker {}", name(at)),
             Move::Demote(at) => write!(f, "the controller demotes broker {}", name(at)),

@@ -56,7 +56,9 @@ pub(crate) enum Input {
     },
     LagTimeout,
     Stop(Loss),
+    /// The broker opens its log, at its start or later.
     Start(BrokerEpoch),
+    StartUnopened,
 }
 
 /// A follower's request to replicate from its log end offset.
@@ -93,8 +95,10 @@ pub(crate) struct Node {
     /// Log generation, incremented by each truncation.
     generation: u8,
     epochs: Vec<EpochStart>,
-    /// The replica state machine; `None` while the broker is down.
+    /// The replica state machine; `None` while the broker is down, or its log is not open.
     pub(crate) replica: Option<Replica>,
+    /// Whether the broker runs, and could not open its log.
+    pub(crate) is_unopened: bool,
     sessions: BTreeMap<BrokerId, Session>,
     /// The ISR proposal in flight to the controller.
     pub(crate) proposal: Option<IsrProposal>,
@@ -122,6 +126,7 @@ impl Node {
             generation: 0,
             epochs: Vec::new(),
             replica: None,
+            is_unopened: false,
             sessions: BTreeMap::new(),
             proposal: None,
             loss: Loss::Nothing,
@@ -140,6 +145,10 @@ impl Node {
         match input {
             Input::Stop(loss) => self.stop(rules, *loss),
             Input::Start(incarnation) => self.start(*incarnation, rules),
+            Input::StartUnopened => {
+                self.is_unopened = true;
+                self.loss = Loss::Nothing;
+            }
             _ => {
                 let Some(mut replica) = self.replica.take() else {
                     return Ok(None);
@@ -208,7 +217,7 @@ impl Node {
                 replica.on_isr_response(NOW, proposal, answer, &mut effects);
             }
             Input::LagTimeout => replica.on_tick(FAR_AHEAD, &mut effects),
-            Input::Stop(_) | Input::Start(_) => {}
+            Input::Stop(_) | Input::Start(_) | Input::StartUnopened => {}
         }
         self.perform(rules, replica, effects);
         Ok(reply)
@@ -372,6 +381,7 @@ impl Node {
 
     fn start(&mut self, incarnation: BrokerEpoch, rules: &Rules) {
         self.incarnation = incarnation;
+        self.is_unopened = false;
         self.loss = Loss::Nothing;
         let settings = Settings {
             flush_mode: rules.bounds.mode,

@@ -21,13 +21,17 @@ pub struct Bounds {
     pub late: u8,
     /// Maximum number of times that a broker is demoted as stuck, although it keeps running.
     pub demotions: u8,
+    /// Maximum number of heartbeat streams that break before their broker is fenced.
+    pub disconnects: u8,
+    /// Maximum number of failed disks and of logs that cannot be opened. Each also needs a crash.
+    pub disk_faults: u8,
     /// Number of states after which the search stops.
     pub states_max: usize,
 }
 
 impl Bounds {
-    /// Creates bounds without demotions or a state limit from `[records, leader_changes, versions,
-    /// crashes, late]`.
+    /// Creates bounds from `[records, leader_changes, versions, crashes, late]`, without other faults
+    /// or a state limit.
     #[must_use]
     pub const fn new(mode: FlushMode, counts: [u8; 5]) -> Bounds {
         let [records, leader_changes, versions, crashes, late] = counts;
@@ -39,6 +43,8 @@ impl Bounds {
             crashes,
             late,
             demotions: 0,
+            disconnects: 0,
+            disk_faults: 0,
             states_max: usize::MAX,
         }
     }
@@ -55,7 +61,11 @@ impl fmt::Display for Bounds {
             "mode {mode}, {} records, {} leader changes, {} versions, {} crashes, {} late",
             self.records, self.leader_changes, self.versions, self.crashes, self.late
         )?;
-        write!(f, ", {} demotions", self.demotions)
+        write!(
+            f,
+            ", {} demotions, {} disconnects, {} disk faults",
+            self.demotions, self.disconnects, self.disk_faults
+        )
     }
 }
 
@@ -84,11 +94,14 @@ pub enum Guard {
     /// A broker that lost data is removed from the ISR and ELR when it registers (guarantee
     /// `leader-completeness`).
     RemoveAfterUncleanRestart,
+    /// A missing log is reported as unwritten only if the disk shows that it never had a record
+    /// (guarantee `leader-completeness`).
+    UnwrittenNeedsProof,
 }
 
 impl Guard {
     /// All safeguards, in the order that `--without` numbers them.
-    pub const ALL: [Guard; 7] = [
+    pub const ALL: [Guard; 8] = [
         Guard::IsrShrinkAwaitsCommit,
         Guard::TruncateByLeaderEpoch,
         Guard::ElectFromIsrOrElr,
@@ -96,6 +109,7 @@ impl Guard {
         Guard::CheckBrokerEpochOnJoin,
         Guard::CheckFlushGeneration,
         Guard::RemoveAfterUncleanRestart,
+        Guard::UnwrittenNeedsProof,
     ];
 
     /// Returns the smallest bounds in which disabling this safeguard violates an invariant.
@@ -108,7 +122,9 @@ impl Guard {
             Guard::CheckReportEpoch => (FlushMode::PageCache, [2, 2, 3, 0, 1]),
             Guard::CheckBrokerEpochOnJoin => (FlushMode::Fsync, [1, 0, 2, 1, 0]),
             Guard::CheckFlushGeneration => (FlushMode::Fsync, [2, 1, 1, 0, 1]),
-            Guard::RemoveAfterUncleanRestart => (FlushMode::Fsync, [1, 1, 2, 1, 0]),
+            Guard::RemoveAfterUncleanRestart | Guard::UnwrittenNeedsProof => {
+                (FlushMode::Fsync, [1, 1, 2, 1, 0])
+            }
         };
         Bounds::new(mode, counts)
     }

@@ -12,10 +12,10 @@ use std::{
 
 use ottla_invariants::Violation;
 use ottla_replication::{Assignment, IsrResponse};
-use ottla_types::{BrokerEpoch, Level};
+use ottla_types::{BrokerEpoch, Levels};
 
 use crate::{
-    cluster::{BROKERS, Loss},
+    cluster::{BROKERS, Found, Loss},
     controller::{Controller, Event},
     facts::{NodeFacts, RecordFacts},
     interner::{FastHasher, Interner, SummaryInterner},
@@ -43,6 +43,8 @@ pub(crate) struct State {
     stopped: u8,
     delayed_count: u8,
     demotions: u8,
+    disconnects: u8,
+    disk_faults: u8,
 }
 
 /// A delayed message and its recipient.
@@ -66,6 +68,7 @@ enum Step {
     Forget,
     Stop(Loss),
     Start(BrokerEpoch),
+    StartUnopened,
     Subscribe,
     Replicate,
     Report,
@@ -74,11 +77,14 @@ enum Step {
 /// A controller action concerning one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum ControllerAction {
+    Disconnect(usize),
     Fence(usize),
     Unfence(usize),
     Demote(usize),
     Reinstate(usize),
-    Register(usize),
+    Register(usize, Found),
+    FailDisk(usize),
+    ReportOpened(usize),
     Alter(usize),
     AlterLate,
 }
@@ -120,7 +126,7 @@ impl World {
             steps: Memo::default(),
             action_results: Memo::default(),
         };
-        let controller = Controller::new(&rules, Level::V2);
+        let controller = Controller::new(&rules, Levels::STABLE.max);
         let first = controller.assignment();
         let nodes = BROKERS.map(|id| {
             let mut node = Node::new(id, controller.incarnation(id), &rules);
@@ -141,6 +147,8 @@ impl World {
             stopped: 0,
             delayed_count: 0,
             demotions: 0,
+            disconnects: 0,
+            disk_faults: 0,
         };
         (world, state)
     }
@@ -199,6 +207,7 @@ impl World {
             Step::LagTimeout => Some(Input::LagTimeout),
             Step::Stop(loss) => Some(Input::Stop(loss)),
             Step::Start(incarnation) => Some(Input::Start(incarnation)),
+            Step::StartUnopened => Some(Input::StartUnopened),
             Step::Answer => node.complete_proposal(self.answers.get(other).clone()),
             Step::Forget => node.complete_proposal(None),
             Step::Withdraw => node.complete_proposal(Some(IsrResponse::Unknown)),
@@ -288,13 +297,16 @@ impl World {
     ) -> ActionResult {
         let mut controller = self.controllers.get(controller).clone();
         let event = match controller_action {
+            ControllerAction::Disconnect(at) => Event::Disconnect(BROKERS[at]),
             ControllerAction::Fence(at) => Event::Fence(BROKERS[at]),
             ControllerAction::Unfence(at) => Event::Unfence(BROKERS[at]),
             ControllerAction::Demote(at) => Event::Demote(BROKERS[at]),
             ControllerAction::Reinstate(at) => Event::Reinstate(BROKERS[at]),
-            ControllerAction::Register(at) => {
-                Event::Register(BROKERS[at], self.nodes.get(about).loss)
+            ControllerAction::Register(at, found) => {
+                Event::Register(BROKERS[at], self.nodes.get(about).loss, found)
             }
+            ControllerAction::FailDisk(at) => Event::FailDisk(BROKERS[at]),
+            ControllerAction::ReportOpened(at) => Event::ReportOpened(BROKERS[at]),
             ControllerAction::Alter(_) => {
                 let proposed = self.nodes.get(about).propose();
                 proposed.expect("the broker has a pending proposal")

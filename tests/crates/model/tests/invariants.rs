@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use ottla_model::{Bounds, Guard, ReportRule, Rules, search, search_unknown_logs};
-use ottla_types::{FlushMode, Level};
+use ottla_types::{FlushMode, Level, Levels};
 
 fn assert_invariants(bounds: Bounds) {
     let report = search(Rules {
@@ -22,8 +22,12 @@ fn replication_invariants_hold_over_two_leader_changes() {
 }
 
 #[test]
-fn replication_invariants_hold_when_a_broker_loses_data() {
-    assert_invariants(Bounds::new(FlushMode::Fsync, [1, 1, 2, 1, 0]));
+fn replication_invariants_hold_when_a_broker_loses_data_or_cannot_use_its_disk() {
+    // Only with fsync does a replica stay electable after its disk has failed.
+    assert_invariants(Bounds {
+        disk_faults: 1,
+        ..Bounds::new(FlushMode::Fsync, [1, 1, 2, 1, 0])
+    });
     assert_invariants(Bounds::new(FlushMode::PageCache, [1, 1, 2, 1, 0]));
 }
 
@@ -39,6 +43,14 @@ fn a_stuck_leader_is_replaced_safely_while_it_still_runs() {
     assert_invariants(Bounds {
         demotions: 1,
         ..Bounds::new(FlushMode::Fsync, [1, 1, 3, 0, 0])
+    });
+}
+
+#[test]
+fn replication_invariants_hold_when_a_broker_is_disconnected_but_not_fenced() {
+    assert_invariants(Bounds {
+        disconnects: 1,
+        ..Bounds::new(FlushMode::PageCache, [1, 1, 2, 0, 0])
     });
 }
 
@@ -108,6 +120,16 @@ fn a_replica_must_leave_the_isr_and_elr_after_an_unclean_restart() {
     );
 }
 
+/// Below level 4 the controller does not trust the first such report, so this also fails if the model
+/// runs at an old level.
+#[test]
+fn a_lost_log_must_not_be_reported_as_unwritten() {
+    assert_eq!(
+        violated_without(Guard::UnwrittenNeedsProof),
+        "leader-completeness"
+    );
+}
+
 #[test]
 fn partition_directory_invariants_hold_in_every_reachable_state() {
     let states =
@@ -133,21 +155,23 @@ fn no_reset_loses_a_record_in_silence_or_outlasts_its_fault() {
 
 #[test]
 fn no_unknown_log_is_elected_and_every_healed_fault_ends() {
-    let states =
-        search_unknown_logs(Level::V4, None).unwrap_or_else(|violation| panic!("{violation}"));
-    println!("{states} states");
-    assert!(states > 1_000);
+    for level in (Level::V4.0..=Levels::STABLE.max.0).map(Level) {
+        let states = search_unknown_logs(level, None)
+            .unwrap_or_else(|violation| panic!("{level}: {violation}"));
+        println!("level {level}: {states} states");
+        assert!(states > 1_000);
+    }
 }
 
 #[test]
 fn a_log_that_opens_late_must_have_its_damage_reported_first() {
-    let found = search_unknown_logs(Level::V4, Some(ReportRule::DamageComesFirst));
+    let found = search_unknown_logs(Levels::STABLE.max, Some(ReportRule::DamageComesFirst));
     assert_eq!(found.unwrap_err().id, "leader-completeness");
 }
 
 #[test]
 fn a_log_that_cannot_be_opened_must_not_count_as_damaged() {
-    let found = search_unknown_logs(Level::V4, Some(ReportRule::UnopenedIsNotDamaged));
+    let found = search_unknown_logs(Levels::STABLE.max, Some(ReportRule::UnopenedIsNotDamaged));
     let id = found.unwrap_err().id;
     assert!(["majority-stays-writable", "recovery-after-faults"].contains(&id));
 }

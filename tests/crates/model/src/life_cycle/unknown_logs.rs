@@ -10,14 +10,14 @@ use std::{
 };
 
 use ottla_invariants::Violation;
-use ottla_metadata::{Command, Registration, ReplicaCondition};
+use ottla_metadata::Registration;
 use ottla_replication::IsrProposal;
 use ottla_types::{FlushMode, Level};
 
 use super::{Model, ensure};
 use crate::{
     cluster::{BROKERS, Loss},
-    controller::{Controller, Event, directory_of, partition},
+    controller::{Controller, Event, partition},
     rules::{Bounds, Rules},
 };
 
@@ -147,17 +147,9 @@ impl Cluster {
             self.logs[at] = Log::Behind;
         }
         self.processes[at] = Process::Serving;
-        let broker_id = BROKERS[at];
-        let record = self.controller.record();
-        if record.is_offline_on(broker_id) {
-            let id = partition();
-            let seen = vec![(id.partition, record.partition_epoch())];
-            self.controller.apply(Command::ReportReplicas {
-                broker_id,
-                broker_epoch: self.controller.incarnation(broker_id),
-                condition: ReplicaCondition::Found(directory_of(broker_id)),
-                replicas: [(id.topic_id, seen)].into(),
-            });
+        if self.controller.record().is_offline_on(BROKERS[at]) {
+            self.controller
+                .handle(&RULES, &Event::ReportOpened(BROKERS[at]));
         }
     }
 
@@ -246,12 +238,8 @@ impl Model for Cluster {
             Step::Kill(at) => self.kill(at),
             Step::FailDisk(at) => {
                 self.processes[at] = Process::DiskFailed;
-                let broker_id = BROKERS[at];
-                self.controller.apply(Command::FailDirectories {
-                    broker_id,
-                    broker_epoch: self.controller.incarnation(broker_id),
-                    directories: vec![directory_of(broker_id)],
-                });
+                self.controller
+                    .handle(&RULES, &Event::FailDisk(BROKERS[at]));
             }
             Step::Start(at) => self.open(at, true),
             Step::StartUnwritten(at) => {

@@ -10,7 +10,11 @@ use ottla_invariants::Violation;
 use ottla_types::FlushMode;
 
 use super::{BROKERS, ControllerAction, LATE_MAX, Late, State, Step, World};
-use crate::{cluster::Loss, moves::Move};
+use crate::{
+    cluster::{Found, Loss},
+    moves::Move,
+    rules::Guard,
+};
 
 /// The transitions out of one state, each with its successor state.
 pub(crate) type Moves = Vec<(Move, State)>;
@@ -22,12 +26,16 @@ impl World {
     /// Appends every successor of `from` to `moves`.
     pub(crate) fn moves(&mut self, from: &State, moves: &mut Moves) -> MoveResult {
         for at in 0..BROKERS.len() {
-            if self.nodes.facts(from.nodes[at]).is_up {
+            let node = self.nodes.facts(from.nodes[at]);
+            if node.is_up {
                 self.own_moves(from, at, moves)?;
                 self.stops(from, at, moves)?;
+            } else if node.is_unopened {
+                self.open(*from, Move::Open(at), at, moves)?;
             } else {
-                self.start(from, at, moves)?;
+                self.starts(from, at, moves)?;
             }
+            self.fault_moves(from, at, moves)?;
             self.fencing_moves(from, at, moves)?;
             self.demotion_moves(from, at, moves)?;
             self.proposals(from, at, moves)?;
@@ -94,37 +102,99 @@ impl World {
         Ok(())
     }
 
-    fn start(&mut self, from: &State, at: usize, moves: &mut Moves) -> MoveResult {
-        let Some((next, _)) =
-            self.controller_action(from, ControllerAction::Register(at), from.nodes[at])
-        else {
-            return Ok(());
-        };
-        let controller = self.controllers.get(next.controller);
-        let incarnation = controller.incarnation(BROKERS[at]);
-        let newest = self.assignments.intern(controller.assignment()).0;
-        let step = Step::Start(incarnation);
-        self.single_move(next, Move::Start(at), step, (at, newest), moves)
+    /// Adds a start of a broker that is down, for each thing that it may find of its log.
+    fn starts(&mut self, from: &State, at: usize, moves: &mut Moves) -> MoveResult {
+        let node = self.node(from, at);
+        let has_disk = node.loss != Loss::Disk;
+        let has_proof = has_disk || self.rules.is_disabled(Guard::UnwrittenNeedsProof);
+        let may_be_unwritten = node.log.is_empty() && has_proof;
+        self.start(*from, at, Found::Opened, moves)?;
+        if may_be_unwritten {
+            self.start(*from, at, Found::Unwritten, moves)?;
+        }
+        match self.with_disk_fault(from).filter(|_| has_disk) {
+            Some(next) => self.start(next, at, Found::Unopened, moves),
+            None => Ok(()),
+        }
     }
 
-    /// Adds fencing and unfencing transitions. A broker is unfenced only with up-to-date metadata.
-    /// Fencing a broker outside the ISR is skipped, because it would only delay its rejoining.
+    fn start(&mut self, from: State, at: usize, found: Found, moves: &mut Moves) -> MoveResult {
+        let register = ControllerAction::Register(at, found);
+        let Some((next, _)) = self.controller_action(&from, register, from.nodes[at]) else {
+            return Ok(());
+        };
+        let transition = Move::Start(at, found);
+        match found {
+            Found::Opened | Found::Unwritten => self.open(next, transition, at, moves),
+            Found::Unopened => {
+                self.single_move(next, transition, Step::StartUnopened, (at, 0), moves)
+            }
+        }
+    }
+
+    /// Adds a transition in which a registered broker creates its replica.
+    fn open(&mut self, next: State, transition: Move, at: usize, moves: &mut Moves) -> MoveResult {
+        let controller = self.controllers.get(next.controller);
+        let step = Step::Start(controller.incarnation(BROKERS[at]));
+        let newest = self.assignments.intern(controller.assignment()).0;
+        self.single_move(next, transition, step, (at, newest), moves)
+    }
+
+    /// Adds the faults that the controller learns of without fencing the broker, and the report that an
+    /// offline log is open. To its peers, a broker whose disk has failed is one that has crashed.
+    fn fault_moves(&mut self, from: &State, at: usize, moves: &mut Moves) -> MoveResult {
+        let record = self.controllers.facts(from.controller);
+        let node = self.nodes.facts(from.nodes[at]);
+        let is_opened = node.is_up && record.offline.contains(at);
+        let is_down = !node.is_up && !node.is_unopened;
+        let is_live = record.live.contains(at);
+        if is_live && from.disconnects < self.rules.bounds.disconnects {
+            let mut next = *from;
+            next.disconnects += 1;
+            let disconnect = ControllerAction::Disconnect(at);
+            self.controller_move(&next, disconnect, Move::Disconnect(at), moves)?;
+        }
+        if let Some(next) = self.with_disk_fault(from).filter(|_| is_live && is_down) {
+            let fail = ControllerAction::FailDisk(at);
+            self.controller_move(&next, fail, Move::FailDisk(at), moves)?;
+        }
+        if is_opened {
+            let report = ControllerAction::ReportOpened(at);
+            self.controller_move(from, report, Move::ReportOpened(at), moves)?;
+        }
+        Ok(())
+    }
+
+    /// Counts one more disk fault, if the bounds allow it.
+    fn with_disk_fault(&self, from: &State) -> Option<State> {
+        let mut next = *from;
+        next.disk_faults += 1;
+        (next.disk_faults <= self.rules.bounds.disk_faults).then_some(next)
+    }
+
+    /// Adds fencing and unfencing transitions. A broker is unfenced, or reconnects, only with
+    /// up-to-date metadata. Fencing a broker outside the ISR is skipped, because it would only delay
+    /// its rejoining.
     fn fencing_moves(&mut self, from: &State, at: usize, moves: &mut Moves) -> MoveResult {
         let record = self.controllers.facts(from.controller);
         let is_fenced = record.fenced.contains(at);
+        let is_live = record.live.contains(at);
         let version = record.partition_epoch;
-        let up_to_date = self.unread.get(from.unread[at]).is_empty();
-        if !is_fenced {
-            if let Some((next, _)) = self.controller_action(from, ControllerAction::Fence(at), 0)
-                && self.controllers.facts(next.controller).partition_epoch > version
-            {
-                self.push_move(next, Move::Fence(at), moves)?;
-            }
-        } else if self.nodes.facts(from.nodes[at]).is_up
-            && up_to_date
-            && let Some((next, _)) = self.controller_action(from, ControllerAction::Unfence(at), 0)
+        if !is_fenced
+            && let Some((next, _)) = self.controller_action(from, ControllerAction::Fence(at), 0)
+            && self.controllers.facts(next.controller).partition_epoch > version
         {
-            self.push_move(next, Move::Unfence(at), moves)?;
+            self.push_move(next, Move::Fence(at), moves)?;
+        }
+        let node = self.nodes.facts(from.nodes[at]);
+        let up_to_date = self.unread.get(from.unread[at]).is_empty();
+        if !is_live && (node.is_up || node.is_unopened) && up_to_date {
+            self.controller_move(
+                from,
+                ControllerAction::Unfence(at),
+                Move::Unfence(at),
+                moves,
+            )?;
         }
         Ok(())
     }
@@ -143,10 +213,7 @@ impl World {
         } else {
             return Ok(());
         };
-        match self.controller_action(&next, action, 0) {
-            Some((next, _)) => self.push_move(next, transition, moves),
-            None => Ok(()),
-        }
+        self.controller_move(&next, action, transition, moves)
     }
 
     fn proposals(&mut self, from: &State, at: usize, moves: &mut Moves) -> MoveResult {
@@ -247,6 +314,20 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Adds a transition in which only the controller acts, unless it exceeds the bounds.
+    fn controller_move(
+        &mut self,
+        from: &State,
+        action: ControllerAction,
+        transition: Move,
+        moves: &mut Moves,
+    ) -> MoveResult {
+        match self.controller_action(from, action, 0) {
+            Some((next, _)) => self.push_move(next, transition, moves),
+            None => Ok(()),
+        }
     }
 
     /// Adds a transition in which broker `at` runs `step` with the interned argument `with`.
