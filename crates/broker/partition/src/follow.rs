@@ -86,6 +86,10 @@ impl FollowerState {
 
     /// Describes the log to the leader. Remembers the disk's demotion as reported, so that the next
     /// tick also notices one that has ended by then.
+    ///
+    /// # Panics
+    /// If the replica has missed a truncation, so that the leader would count removed records as
+    /// replicated.
     fn progress(
         &mut self,
         cx: Context<'_>,
@@ -94,6 +98,13 @@ impl FollowerState {
         persisted_start: Offset,
     ) -> Progress {
         let offsets = cx.replica.offsets();
+        if let Some(end) = cx.log.get().map(Log::log_end_offset) {
+            assert!(
+                offsets.log_end_offset <= end,
+                "{}: the follower would acknowledge {offsets:?}, but its log ends at {end}",
+                cx.log.id()
+            );
+        }
         self.is_demoted = cx.log.disk().is_demoted();
         Progress {
             id: cx.log.id(),

@@ -125,6 +125,9 @@ impl PendingProduces {
     }
 
     /// Keeps the requests of one log write pending until their batches may be acknowledged.
+    ///
+    /// # Panics
+    /// If a new batch is below the high watermark, where it would be acknowledged without replication.
     pub(crate) fn on_appended(
         &mut self,
         cx: Context<'_>,
@@ -133,7 +136,14 @@ impl PendingProduces {
     ) {
         let log_start_offset = cx.first_offset();
         let leader_epoch = cx.leader_epoch();
+        let high_watermark = cx.replica.high_watermark();
         for ((ticket, _), appended) in tickets.into_iter().zip(appended) {
+            assert!(
+                appended.last_offset >= high_watermark,
+                "{}: a new batch ends at {}, below the high watermark {high_watermark}",
+                cx.log.id(),
+                appended.last_offset
+            );
             let produced = Produced {
                 acks: ticket.acks,
                 base_offset: appended.base_offset,

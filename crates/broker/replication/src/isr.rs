@@ -109,11 +109,21 @@ impl Isr {
     }
 
     /// Marks `proposed` as pending and returns its members with their current broker epochs.
+    ///
+    /// # Panics
+    /// If a proposal is pending. The controller could still commit it, and the high watermark would
+    /// no longer wait for its members.
     pub(crate) fn propose(
         &mut self,
         proposed: BTreeSet<BrokerId>,
         registered: &BrokerMap<Registered>,
     ) -> Members {
+        assert!(
+            self.pending.is_none(),
+            "the ISR {proposed:?} would replace a pending proposal on partition epoch {}: {:?}",
+            self.partition_epoch,
+            self.pending
+        );
         let members = as_registered(&proposed, registered);
         self.pending = Some(Pending {
             proposed: members.clone(),

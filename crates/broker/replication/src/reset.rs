@@ -396,6 +396,23 @@ impl Reset {
         }
     }
 
+    /// Returns whether the latest stray is a durable copy of exactly these records.
+    pub(crate) fn has_durable_stray(
+        &self,
+        generation: LogGeneration,
+        offsets: &Range<Offset>,
+    ) -> bool {
+        match &self.stray {
+            StrayProgress::Ended(stray, Saved::Durable) | StrayProgress::Reported(stray) => {
+                stray.generation == generation && stray.offsets == *offsets
+            }
+            StrayProgress::None
+            | StrayProgress::Saving(_)
+            | StrayProgress::Ended(..)
+            | StrayProgress::GivenUp(_) => false,
+        }
+    }
+
     /// Returns the offsets of the latest stray, whether or not it is durable.
     pub(crate) fn last_stray(&self) -> Option<&Range<Offset>> {
         match &self.stray {

@@ -41,7 +41,8 @@ impl Replica {
     /// Returns the next step of a request to remove records.
     ///
     /// # Panics
-    /// If the step would remove committed records although the request has judged them uncommitted.
+    /// If the step would remove committed records although the request has judged them uncommitted,
+    /// or records that must be kept before their stray is durable.
     pub fn on_reset(&mut self, now: MonotonicMs, request: Request, log: &Circumstances) -> Step {
         let standing = match self.role {
             Role::Unassigned => Standing::Unassigned,
@@ -57,6 +58,14 @@ impl Replica {
                 verdict != Verdict::Discard || first >= high_watermark,
                 "discarding the records from {first} on would cut below the high watermark {high_watermark}"
             );
+            let kept = to.max(log.offsets.start)..log.offsets.end;
+            if let (Verdict::SetAside(_), Step::Apply { change, .. }) = (verdict, &step) {
+                assert!(
+                    kept.is_empty() || self.reset.has_durable_stray(log.generation, &kept),
+                    "{change:?} would remove the records {kept:?} without a copy: {:?}",
+                    self.reset
+                );
+            }
         }
         match (request.plan().retry, &mut self.role, step.delay_ms()) {
             (Retry::Subscription, _, Some(delay_ms)) => self.back_off(now, delay_ms),
