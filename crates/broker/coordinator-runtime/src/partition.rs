@@ -95,6 +95,10 @@ impl<S: StateMachine> Partition<S> {
     }
 
     /// Updates the role from the metadata and the state of the local replica.
+    ///
+    /// # Panics
+    /// If a write of an earlier leadership is still awaited. Its result would complete another write,
+    /// because an activation may reuse its tokens.
     pub(crate) fn refresh_role(&mut self, env: &mut Env<S>) {
         let Some(status) = (env.replica_status)(self.id) else {
             return self.resign(env);
@@ -112,6 +116,12 @@ impl<S: StateMachine> Partition<S> {
             && (active(Mutant::AnswerBeforeLoaded) || self.state.is_loaded(&status))
         {
             let partition = self.id.partition;
+            assert!(
+                self.writes.is_empty(),
+                "{}: a write waits across leaderships, in epoch {epoch} at offset {}",
+                self.id,
+                self.state.offset()
+            );
             info!(coordinator = S::NAME, %partition, leader_epoch = %epoch, "became coordinator");
             self.role = Role::Active(epoch, env.ticket(self.id));
             self.state.machine.set_batch_bytes_max(env.batch_bytes_max);

@@ -73,6 +73,10 @@ impl<R> Writes<R> {
     }
 
     /// Applies finished appends in order and reports each completed write to the state machine.
+    ///
+    /// # Panics
+    /// If a write would succeed before the replay has passed it. Its client would then read the state
+    /// from before the write.
     pub(super) fn apply<S: StateMachine<Record = R>>(
         &mut self,
         cx: Context<'_>,
@@ -95,6 +99,11 @@ impl<R> Writes<R> {
                 let offset = base.plus(i64::try_from(entries.len()).unwrap_or(i64::MAX));
                 let end = Position { offset, epoch };
                 state.replay(cx.now, [DecodedBatch { end, entries }]);
+                assert!(
+                    state.offset() >= offset,
+                    "the write at {base}..{offset} would succeed, but the replay is at {}",
+                    state.offset()
+                );
             }
             // If a write continues in the next batch, its token is the first one of that batch.
             let continued = self.appends.front().and_then(|next| next.tokens.first());

@@ -205,7 +205,20 @@ impl Live {
     }
 
     /// Replaces the state and writes it, without waiting for earlier writes.
+    ///
+    /// # Panics
+    /// If the outcome of a prepared transaction would change, because some partitions may already
+    /// have its marker (guarantee `atomic-transactions`).
     pub(super) fn update(&mut self, step: &mut Step<'_>, next: Option<TxnMetadata>) {
+        if let (Some(current), Some(next)) = (&self.current, &next) {
+            assert!(
+                !current.state.is_prepared() || current.state.decision() == next.state.decision(),
+                "the transaction of {:?} would go from {:?} to {:?}",
+                current.producer,
+                current.state,
+                next.state
+            );
+        }
         self.current = next;
         if let Some(current) = &mut self.current {
             current.updated_at = step.now.wall;
