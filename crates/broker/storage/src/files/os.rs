@@ -177,20 +177,37 @@ impl Files for OsFiles {
     }
 }
 
+impl OsFile {
+    /// Converts the `result` of a read with `RWF_NOWAIT`, so that 0 means the end of the file.
+    fn finish_nonblocking_read(
+        &self,
+        result: Result<usize, Errno>,
+        buffer: &mut [u8],
+        position: u64,
+    ) -> io::Result<usize> {
+        match result {
+            // Some file systems lack `RWF_NOWAIT`, such as overlayfs in a container.
+            Err(Errno::OPNOTSUPP) if self.is_cached(position..position + buffer.len() as u64) => {
+                self.0.read_at(buffer, position)
+            }
+            Err(Errno::OPNOTSUPP) => Err(io::ErrorKind::WouldBlock.into()),
+            // Linux 5.9 and 5.10 can return 0 before the end of the file: see BUGS in readv(2).
+            Ok(0) if !buffer.is_empty() && position < self.size()? => {
+                Err(io::ErrorKind::WouldBlock.into())
+            }
+            result => Ok(result?),
+        }
+    }
+}
+
 impl File for OsFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         if may_wait() {
             return self.0.read_at(buffer, position);
         }
         let slices = &mut [IoSliceMut::new(buffer)];
-        match preadv2(&self.0, slices, position, ReadWriteFlags::NOWAIT) {
-            // Some file systems lack `RWF_NOWAIT`, such as overlayfs in a container.
-            Err(Errno::OPNOTSUPP) if self.is_cached(position..position + buffer.len() as u64) => {
-                self.0.read_at(buffer, position)
-            }
-            Err(Errno::OPNOTSUPP) => Err(io::ErrorKind::WouldBlock.into()),
-            result => Ok(result?),
-        }
+        let result = preadv2(&self.0, slices, position, ReadWriteFlags::NOWAIT);
+        self.finish_nonblocking_read(result, buffer, position)
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
@@ -295,5 +312,22 @@ impl File for OsFile {
 
     fn descriptor(&self) -> io::Result<Option<Arc<fs::File>>> {
         Ok(Some(Arc::clone(&self.0)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_nonblocking_read_that_returns_nothing_before_the_end_of_the_file_needs_the_disk() {
+        let file = OsFile::from(tempfile::tempfile().unwrap());
+        file.set_size(10).unwrap();
+        let read_nothing = |position| {
+            let read = file.finish_nonblocking_read(Ok(0), &mut [0; 4], position);
+            read.map_err(|error| error.kind())
+        };
+        assert_eq!(read_nothing(9), Err(io::ErrorKind::WouldBlock));
+        assert_eq!(read_nothing(10), Ok(0));
     }
 }

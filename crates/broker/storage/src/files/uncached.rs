@@ -72,7 +72,8 @@ impl Uncached {
         let mut byte = [0];
         let mut slices = [IoSliceMut::new(&mut byte)];
         let read = preadv2(&self.file, &mut slices, position, ReadWriteFlags::NOWAIT);
-        !matches!(read, Err(Errno::AGAIN))
+        // Linux 5.9 and 5.10 can return 0 instead of `EAGAIN`.
+        !matches!(read, Ok(0) | Err(Errno::AGAIN))
     }
 }
 
