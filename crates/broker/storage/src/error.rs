@@ -276,17 +276,18 @@ pub enum LogDirError {
     /// journal's files was found (guarantee `crash-recovery`).
     #[error(
         "the node was not stopped cleanly, and the newest records of {dir} may be only in its journal, \
-         which was in the directory {name} of ottla.journal.dir and is not there now: start with the \
-         journal volume that was used last. If that is lost for good, remove {control}, and each log \
-         is repaired from its other replicas (docs/operations/hardware.md#a-volume-for-the-journal)",
+         whose files {files} are in no subdirectory of ottla.journal.dir: start with the journal \
+         volume that was used last. Only if no volume has these files any more, rename {control} to \
+         end without \".volume\": that gives up their records, and each log is repaired from its \
+         other replicas (docs/operations/hardware.md#a-volume-for-the-journal)",
         dir = .control.parent().unwrap_or(control).display(),
         control = .control.display()
     )]
     JournalAbsent {
         /// The path of the journal's control file.
         control: PathBuf,
-        /// The name of the log directory's subdirectory on the volume.
-        name: String,
+        /// A shell pattern for the names of the journal's files.
+        files: String,
     },
     /// The topic name is invalid and unsafe to use in a path (guarantee
     /// `malformed-input-rejected`).

@@ -222,7 +222,7 @@ impl Journal {
         let entries = control::list(&dir)?;
         let files = [FileName::among(&entries), volume_files.clone()].concat();
         let control = ControlFile::find(&dir, &entries, &files);
-        volume::ensure_found(&dir.path, owner.directory_id, &entries, &files)?;
+        let adopted = volume::Adopted::find(&dir, &entries, &files, volume)?;
         let has_lost_control = !control.exists() && owner.needs_control;
         let config = JournalConfig::with_size(0);
         Ok(Journal {
@@ -234,7 +234,11 @@ impl Journal {
                 config,
             }),
             control: Mutex::new(control),
-            recovery: Mutex::new(recovery::Recovery::new(has_lost_control, volume_files)),
+            recovery: Mutex::new(recovery::Recovery::new(
+                has_lost_control,
+                volume_files,
+                adopted,
+            )),
             state: Mutex::default(),
             buffers: buffer::Buffers::default(),
         })

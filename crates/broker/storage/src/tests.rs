@@ -14,6 +14,7 @@ mod flush;
 mod forgotten;
 mod journal;
 mod journal_damage;
+mod journal_volume;
 mod kafka;
 mod model;
 mod power_loss;

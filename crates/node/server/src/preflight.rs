@@ -309,11 +309,9 @@ fn rejected(error: &dyn std::fmt::Display) -> ExitReason {
 /// Refuses a start if a log directory needs a journal that is not on the journal volume.
 fn check_journals_present(config: &ServerConfig) -> Result<(), ExitReason> {
     for dir in &config.log_dirs {
-        if let Ok(Some(owner)) = DirOwner::read(&OsFiles, dir) {
-            let volume = config.journal_dir.as_deref();
-            JournalVolume::ensure_present(&OsFiles, dir, owner.directory_id, volume)
-                .map_err(|error| ExitReason::Start(format!("{error}; nothing was changed")))?;
-        }
+        JournalVolume::ensure_present(&OsFiles, dir, config.journal_dir.as_deref()).map_err(
+            |error| ExitReason::Start(format!("{}; nothing was changed", with_causes(&error))),
+        )?;
     }
     Ok(())
 }

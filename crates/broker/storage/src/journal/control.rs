@@ -82,6 +82,11 @@ impl Control {
         format!("{CONTROL_PREFIX}{journal_id:016x}.{files}x{file_bytes}.{first_block}{suffix}")
     }
 
+    /// Returns a shell pattern for the names of the journal's files.
+    pub(super) fn file_pattern(self) -> String {
+        format!("{JOURNAL_PREFIX}{:016x}.*{FILE_SUFFIX}", self.journal_id)
+    }
+
     /// Returns the latest control file among the `entries` of a log directory. There are several if a
     /// backup was copied over it.
     pub(super) fn latest(entries: &[Entry]) -> Option<Control> {
@@ -115,6 +120,10 @@ pub(super) struct FileName {
 }
 
 impl FileName {
+    pub(super) fn is_of(self, control: Control) -> bool {
+        self.journal_id == control.journal_id
+    }
+
     pub(super) fn path(self, dir: &DirState) -> PathBuf {
         let FileName { journal_id, number } = self;
         let name = format!("{JOURNAL_PREFIX}{journal_id:016x}.{number}{FILE_SUFFIX}");

@@ -15,6 +15,7 @@ use ottla_types::{Offset, PartitionId};
 use super::block::StoredBatches;
 use super::control::{self, ControlFile, FileName};
 use super::previous::{Previous, StoredLog};
+use super::volume::Adopted;
 use super::{Journal, Phase, kept, replay};
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::DiskError;
@@ -26,6 +27,7 @@ pub(super) struct Recovery {
     has_lost_control: bool,
     /// The journal files that were on the journal volume at startup.
     volume_files: Vec<FileName>,
+    adopted: Option<Adopted>,
     /// Read on first use.
     found: Option<Found>,
 }
@@ -68,10 +70,15 @@ impl Replayed {
 }
 
 impl Recovery {
-    pub(super) fn new(has_lost_control: bool, volume_files: Vec<FileName>) -> Recovery {
+    pub(super) fn new(
+        has_lost_control: bool,
+        volume_files: Vec<FileName>,
+        adopted: Option<Adopted>,
+    ) -> Recovery {
         Recovery {
             has_lost_control,
             volume_files,
+            adopted,
             found: None,
         }
     }
@@ -188,6 +195,10 @@ impl Journal {
         self.start_next(control)?;
         found.previous = Previous::default();
         found.claimed.clear();
+        drop(found);
+        if let Some(adopted) = self.recovery.lock().adopted.take() {
+            adopted.remove();
+        }
         Ok(())
     }
 
@@ -220,6 +231,9 @@ impl Found {
         if let Some(volume) = &journal.volume {
             let names = recovery.volume_files.iter();
             files.extend(names.map(|name| (&*volume.share.dir, *name)));
+        }
+        if let Some(adopted) = &recovery.adopted {
+            files.extend(adopted.files.iter().map(|name| (&adopted.dir, *name)));
         }
         let mut previous = Previous::read(&entries, &files)?;
         previous.is_incomplete |= recovery.has_lost_control;

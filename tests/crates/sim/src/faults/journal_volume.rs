@@ -64,7 +64,7 @@ impl World {
             .iter()
             .filter(|disk| control.starts_with(&disk.path))
         {
-            let _ = disk.files.remove_file(control);
+            let _ = disk.files.rename(control, &control.with_extension(""));
             let _ = disk.files.sync_dir(&disk.path);
         }
         self.trace.reach("a lost journal volume was given up");
