@@ -3,6 +3,8 @@
 //! A crash can tear only the blocks whose sync had not finished. So a missing block is damage if an
 //! intact block says that it was durable. The next block's summaries then say how far each of its
 //! logs must reach. Without them, or without all of the journal's files, any log may lack records.
+//!
+//! The control file is empty, so a copy may omit it. The journal's files then speak for themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -42,10 +44,12 @@ pub(super) struct StoredLog {
 
 impl Previous {
     /// Reads the journals that no later one supersedes. `entries` are those of the log directory, and
-    /// `files` has each journal file with its directory.
+    /// `files` has each journal file with its directory. `has_lost_control` means that there was a crash,
+    /// and no control file is left.
     pub(super) fn read(
         entries: &[Entry],
         files: &[(&DirState, FileName)],
+        has_lost_control: bool,
     ) -> Result<Previous, DiskError> {
         let controls = entries
             .iter()
@@ -55,34 +59,39 @@ impl Previous {
         ids.extend(files.iter().map(|(_, name)| name.journal_id));
         ids.retain(|id| !controls.iter().any(|control| control.supersedes(*id)));
 
-        let mut previous = Previous::default();
+        let mut previous = Previous {
+            is_incomplete: has_lost_control && ids.len() != 1,
+            ..Previous::default()
+        };
         for id in ids {
+            let mut stored = StoredJournal::read(id, files)?;
             let control = controls.iter().filter(|control| control.journal_id == id);
-            let control = control.max();
-            let mut blocks = BTreeMap::new();
-            let mut sizes = BTreeMap::new();
-            for (dir, name) in files.iter().filter(|(_, name)| name.journal_id == id) {
-                let FileContents { bytes, is_readable } = read_file(dir, &name.path(dir))?;
-                sizes.extend(is_readable.then_some((name.number, bytes.len())));
-                blocks.extend(block::decode(id, &bytes).map(|block| (block.header.number, block)));
-            }
-            let has_all_files = control.is_some_and(|control| {
-                (0..control.files).all(|number| sizes.get(&number) >= Some(&control.file_bytes))
-            });
+            let (has_all_files, first_block) = match control.max() {
+                Some(control) => (
+                    stored.has_files(control.files, control.file_bytes),
+                    control.first_block,
+                ),
+                None if has_lost_control && stored.has_regular_files() => {
+                    (true, stored.first_needed_block())
+                }
+                None => (false, 0),
+            };
             previous.is_incomplete |= !has_all_files;
-            let first_block = control.map_or(0, |control| control.first_block);
-            previous.add(first_block, blocks.split_off(&first_block));
+            previous.add(first_block, stored.blocks.split_off(&first_block));
         }
+        // Without the control file, freed blocks may be replayed too. A truncation does not cancel their
+        // entries. Restoring a truncated end is safe, as in Kafka, but mixing it with later batches is not.
+        previous.is_incomplete |=
+            has_lost_control && previous.logs.values().any(StoredLog::has_overlap);
         Ok(previous)
     }
 
     /// Adds the intact `blocks` of one journal, by number, which is needed from `first_block` on.
     fn add(&mut self, first_block: u64, blocks: BTreeMap<u64, Block>) {
-        let vouched = blocks.values().map(|block| block.header.durable_below);
-        let durable_below = vouched
-            .max()
-            .filter(|_| !active(Mutant::DamagedBlockSkipped));
-        let durable_below = durable_below.unwrap_or(0);
+        let durable_below = match active(Mutant::DamagedBlockSkipped) {
+            true => 0,
+            false => durable_below(&blocks),
+        };
         let mut expected = first_block;
         for (number, Block { header, entries }) in blocks {
             if expected < number {
@@ -119,7 +128,73 @@ impl Previous {
     }
 }
 
+/// The files of one journal.
+#[derive(Default)]
+struct StoredJournal {
+    /// The size of each file by its number, or `None` if it has unreadable pages.
+    sizes: BTreeMap<usize, Option<usize>>,
+    /// The intact blocks by their number.
+    blocks: BTreeMap<u64, Block>,
+    /// The numbers of the blocks that begin a file.
+    file_starts: BTreeSet<u64>,
+}
+
+impl StoredJournal {
+    fn read(id: u64, files: &[(&DirState, FileName)]) -> Result<StoredJournal, DiskError> {
+        let mut stored = StoredJournal::default();
+        for (dir, name) in files.iter().filter(|(_, name)| name.journal_id == id) {
+            let FileContents { bytes, is_readable } = read_file(dir, &name.path(dir))?;
+            let size = is_readable.then_some(bytes.len());
+            stored.sizes.insert(name.number, size);
+            let mut start = None;
+            for block in block::decode(id, &bytes) {
+                let number = block.header.number;
+                // A lower number is left from the file's previous use.
+                if number >= *start.get_or_insert(number) {
+                    stored.blocks.insert(number, block);
+                }
+            }
+            stored.file_starts.extend(start);
+        }
+        Ok(stored)
+    }
+
+    fn has_files(&self, count: usize, bytes: usize) -> bool {
+        (0..count).all(|number| self.sizes.get(&number) >= Some(&Some(bytes)))
+    }
+
+    /// Returns whether there are several files of one size, with consecutive numbers. Only the saved high
+    /// watermarks can show that the last one is missing, as for a torn end.
+    fn has_regular_files(&self) -> bool {
+        let largest = self.sizes.values().flatten().max();
+        let count = self.sizes.len();
+        count > 1 && largest.is_some_and(|bytes| *bytes > 0 && self.has_files(count, *bytes))
+    }
+
+    /// Returns the first block after the last gap that the reuse of a file explains. Files are freed
+    /// oldest first and as a whole, so such a gap ends where a file begins.
+    fn first_needed_block(&self) -> u64 {
+        let durable_below = durable_below(&self.blocks);
+        let mut starts = self.file_starts.range(..=durable_below).rev();
+        let after_gap = starts.find(|start| !self.blocks.contains_key(&start.wrapping_sub(1)));
+        after_gap
+            .or(self.file_starts.first())
+            .map_or(0, |start| *start)
+    }
+}
+
+/// Returns the number below which `blocks` say that all blocks were durable.
+fn durable_below(blocks: &BTreeMap<u64, Block>) -> u64 {
+    let vouched = blocks.values().map(|block| block.header.durable_below);
+    vouched.max().unwrap_or(0)
+}
+
 impl StoredLog {
+    fn has_overlap(&self) -> bool {
+        let mut pairs = self.batches.array_windows();
+        pairs.any(|[earlier, later]| later.first_offset < earlier.end_offset)
+    }
+
     pub(super) fn merge(&mut self, other: StoredLog) {
         self.batches.extend(other.batches);
         self.durable_end = self.durable_end.max(other.durable_end);

@@ -235,8 +235,7 @@ impl Found {
         if let Some(adopted) = &recovery.adopted {
             files.extend(adopted.files.iter().map(|name| (&adopted.dir, *name)));
         }
-        let mut previous = Previous::read(&entries, &files)?;
-        previous.is_incomplete |= recovery.has_lost_control;
+        let previous = Previous::read(&entries, &files, recovery.has_lost_control)?;
         if !previous.logs.is_empty() {
             tracing::info!(logs = previous.logs.len(), "replaying the journal");
         }

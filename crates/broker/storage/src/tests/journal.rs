@@ -318,7 +318,8 @@ fn a_power_loss_during_replay_loses_nothing() {
 #[test]
 fn a_missing_journal_is_reported_as_damage() {
     let count = paths_with(&journaled(LogConfig::default()).files, "ottla-journal").len();
-    for lost in [0..1, 0..count, 1..count, count - 2..count] {
+    // The control file is the first.
+    for lost in [0..2, 0..count, 1..count, count - 2..count] {
         // A missing journal is damage even after a mere process kill, because the partition
         // directory may have been moved here since a power loss.
         for crash in [TestLog::kill, |rig: TestLog| rig.power_loss(0)] {
@@ -341,19 +342,6 @@ fn a_shortened_journal_file_is_reported_as_damage() {
         rig.files.corrupt(path, |bytes| bytes.truncate(length));
         assert!(rig.power_loss(0).recovery.damaged_below_durable, "{path:?}");
     }
-}
-
-#[test]
-fn a_journal_without_a_recorded_size_is_reported_as_damage() {
-    let rig = journaled(LogConfig::default());
-    let files = rig.files.after_power_loss(0);
-    let recorded = paths_with(&files, &format!("x{}", JOURNAL.file_bytes));
-    for path in recorded {
-        files.lose(&path);
-    }
-    let recovered = TestLog::open(files, LogConfig::default());
-    assert_eq!(recovered.contents(), rig.contents());
-    assert!(recovered.recovery.damaged_below_durable);
 }
 
 #[test]

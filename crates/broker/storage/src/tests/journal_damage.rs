@@ -168,6 +168,71 @@ fn a_saved_high_watermark_from_before_a_truncation_proves_nothing() {
     }
 }
 
+fn lose_control_file(files: &MemFiles) {
+    files.lose(&paths_with(files, "ottla-journal-control")[0]);
+}
+
+#[test]
+fn an_intact_journal_is_complete_without_its_control_file() {
+    let mut rig = journaled(LogConfig::default());
+    // Enough blocks to reuse each file several times.
+    for seed in 0..40 {
+        append_flushed(&mut rig, "later", 1);
+        let files = rig.files.after_power_loss(seed);
+        lose_control_file(&files);
+        let recovered = TestLog::open(files, LogConfig::default());
+        assert_eq!(recovered.contents(), rig.contents(), "{seed}");
+        assert!(!recovered.recovery.damaged_below_durable, "{seed}");
+    }
+}
+
+#[test]
+fn without_the_control_file_no_damage_to_a_journal_file_loses_a_committed_record_in_silence() {
+    let rig = journaled(LogConfig::default());
+    let checkpointed = vec![rig.checkpoint_entry(offset(5))];
+    rig.dir.save_high_watermarks(checkpointed).unwrap();
+    for path in paths_with(&rig.files, ".wal") {
+        for damage in [40, 4096 + 40]
+            .into_iter()
+            .flat_map(|at| FileDamage::all_at(at, 1))
+        {
+            let files = keeping_batches(&rig, 2);
+            lose_control_file(&files);
+            files.damage(&path, damage);
+            let recovered = TestLog::open(files, LogConfig::default());
+            assert!(
+                recovered.recovery.damaged_below_durable || recovered.contents() == rig.contents(),
+                "{path:?}, {damage:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn without_the_control_file_a_freed_entry_does_not_replace_a_later_one_in_silence() {
+    let mut rig = TestLog::new(LogConfig::default());
+    append_flushed(&mut rig, "old", 8);
+    let mut other = other_log(&rig.dir);
+    // Begin a file that stays in use, and free the earlier ones without erasing them.
+    other
+        .append_as_leader(batch("later", 1), epoch(0), NOW)
+        .unwrap();
+    let requests = vec![((), other.begin_journal_sync().unwrap())];
+    let write = rig.dir.begin_journal_write(requests, MonotonicMs(200));
+    drop(rig.dir.sync_journal(write));
+    rig.maintain_journal(JOURNAL.retention_ms / 4);
+    rig.log.truncate_to(offset(5)).unwrap();
+    // The first of these syncs its segment.
+    for _ in 0..2 {
+        rig.append("new", 1);
+        rig.flush();
+    }
+    let files = keeping_batches(&rig, 6);
+    lose_control_file(&files);
+    let recovered = TestLog::open(files, LogConfig::default());
+    assert!(recovered.recovery.damaged_below_durable || recovered.contents() == rig.contents());
+}
+
 #[test]
 fn a_damaged_invalidation_still_counts() {
     let mut rig = journaled(LogConfig::default());

@@ -102,3 +102,12 @@ fn the_logs_of_a_journal_that_is_given_up_as_advised_count_as_damaged() {
     files.rename(&control, &control.with_extension("")).unwrap();
     assert!(open(files).unwrap().recovery.damaged_below_durable);
 }
+
+#[test]
+fn an_intact_journal_on_the_volume_is_complete_without_its_control_file() {
+    let (rig, files) = crashed();
+    files.lose(&paths_with(&files, ".volume")[0]);
+    let after = open(files).unwrap();
+    assert_eq!(after.contents(), rig.contents());
+    assert!(!after.recovery.damaged_below_durable);
+}
