@@ -65,6 +65,26 @@ def test_a_clone_runs_beside_its_original_with_an_identity_of_its_own(rig: Rig) 
 
 
 @pytest.mark.full
+def test_a_clone_of_nodes_with_a_journal_volume_starts_at_other_paths(rig: Rig, tmp_path: Path) -> None:
+    def volumes(name: str) -> dict[int, dict[str, str]]:
+        return {node: {"ottla.journal.dir": str(tmp_path / name / str(node))} for node in (1, 2, 3)}
+
+    original = rig.start(NO_BUCKET, only=volumes("original")).cluster
+    copy = rig.define(NO_BUCKET | CLONE_ID, only=volumes("copy"))
+    original.cli.run("topic create orders -p 3 -r 3")
+    written = tagged.write(original, "orders", "common")
+    original.kill(*original.node_ids)
+    shutil.copytree(tmp_path / "original", tmp_path / "copy")
+    for node in copy.node_ids:
+        shutil.copytree(original.data_dir(node), copy.data_dir(node))
+        clone(copy, node, "--execute")
+    copy.start()
+    release_retention(copy)
+    copy.cli.run("cluster health --wait 30s")
+    assert tagged.read(copy, "orders") == written
+
+
+@pytest.mark.full
 def test_a_clone_can_be_cloned_after_its_first_start(rig: Rig) -> None:
     cluster = rig.start(NO_BUCKET).cluster
     for name in ("first", "second"):

@@ -19,6 +19,7 @@ use ottla_types::with_causes;
 
 use crate::{
     exit::ExitReason,
+    log_dirs::forget_layout,
     members::{Members, store_directory},
     preflight::is_locked,
     recover::{failed, retention_notice, say},
@@ -99,6 +100,7 @@ pub fn clone_node(
         StoreChange::Recover(survivor) => Some(retention_notice(survivor)),
         StoreChange::Nothing | StoreChange::SetAside => None,
     };
+    forget_layout(&config)?;
     change_store(&config, cluster_id, change)?;
     for dir in &directories {
         DirOwner::replace_cluster_id(Arc::new(OsFiles), &dir.path, cluster_id)

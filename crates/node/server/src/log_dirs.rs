@@ -55,9 +55,10 @@ pub(crate) fn locate_node_files(config: &mut ServerConfig) -> Result<(), ExitRea
         if let Some(lost) = lost {
             return Err(ExitReason::Start(format!(
                 "the controller's store belongs in {}, which is not mounted or no longer in \
-                 log.dirs: restore that, move {STORE_DIRECTORY} from there to a log directory, or \
-                 set metadata.log.dir to another directory to start with an empty store; nothing \
-                 was changed",
+                 log.dirs: restore that. If this node has moved, stop any process that uses that \
+                 directory, and copy {STORE_DIRECTORY} from there to a log directory. Only if the \
+                 store is lost, set metadata.log.dir to another directory to start with an empty \
+                 one; nothing was changed",
                 lost.display()
             )));
         }
@@ -116,6 +117,17 @@ pub(crate) async fn record_layout(config: Arc<ServerConfig>, broker: BrokerHandl
         }
     };
     let _ = tokio::task::spawn_blocking(record).await;
+}
+
+/// Removes the layout files of a node's copy, because they name the original's paths. The next start
+/// records the copy's own.
+pub(crate) fn forget_layout(config: &ServerConfig) -> Result<(), ExitReason> {
+    config.log_dirs.iter().try_for_each(|dir| {
+        Layout::remove(dir).map_err(|error| {
+            let dir = dir.display();
+            ExitReason::Start(format!("directory {dir} cannot be written: {error}"))
+        })
+    })
 }
 
 /// Rejects a directory that is named twice or lies inside another, also through a symbolic link.

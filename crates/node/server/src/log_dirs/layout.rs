@@ -7,7 +7,7 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
+    fs, io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
@@ -75,6 +75,15 @@ impl Layout {
             {
                 warn!(%error, path = %dir.display(), "record the layout of the log directories");
             }
+        }
+    }
+
+    /// Durably removes what `dir` has recorded.
+    pub(super) fn remove(dir: &Path) -> io::Result<()> {
+        match fs::remove_file(dir.join(FILE)) {
+            Ok(()) => fs::File::open(dir)?.sync_all(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
         }
     }
 
