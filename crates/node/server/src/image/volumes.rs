@@ -72,8 +72,8 @@ pub(super) enum VolumeError {
     #[error("both {0} and {1} hold data: set KAFKA_LOG_DIRS to the one to use")]
     Several(PathBuf, PathBuf),
     #[error(
-        "{old} holds data, but the node would use {new}: move the files there, or delete them \
-         (those of an anonymous volume with `docker compose up --renew-anon-volumes`)"
+        "{old} holds data, but the node would use {new}: move the files there. Only if their \
+         records are not needed, delete them (those of an anonymous volume with `docker compose up --renew-anon-volumes`)"
     )]
     LeftBehind { old: PathBuf, new: PathBuf },
     #[error(
