@@ -38,9 +38,11 @@ mod files;
 mod journal;
 mod log;
 mod log_dir;
+mod partition_dir;
 mod producers;
 mod reader;
 mod segment;
+mod start;
 mod upgrade;
 
 pub mod inspect;

@@ -17,9 +17,8 @@ use std::{path::Path, sync::Arc};
 
 use self::{
     compact::CleaningPlanner, epochs::LeaderEpochs, flush_state::FlushState,
-    journaling::Journaling, page_cache::PageCursor, partition_dir::PartitionDir,
-    producer_state::ProducerState, rebuild::Rebuild, segments::Segments, start_file::LogStart,
-    view::LogView,
+    journaling::Journaling, page_cache::PageCursor, producer_state::ProducerState,
+    rebuild::Rebuild, segments::Segments, start_file::LogStart, view::LogView,
 };
 
 use ottla_records::BatchHeader;
@@ -34,15 +33,14 @@ use crate::{
     dir_state::check_partition_read,
     epoch_cache::{EpochCache, EpochEnd},
     error::{DiskError, LogError},
+    partition_dir::PartitionDir,
     producers::{ActiveProducer, SequenceVerdict},
     reader::{Damage, LogReader, Shared},
 };
 
-mod active_file;
 mod append;
 mod cleanup;
 mod compact;
-mod damage;
 mod dir_sync;
 mod epochs;
 mod flush;
@@ -51,26 +49,20 @@ mod journal_sync;
 mod journaling;
 mod marks_file;
 mod open;
-mod open_inputs;
 mod page_cache;
-mod partition_dir;
 mod prepare;
 mod producer_state;
 mod rebuild;
-mod recover;
-mod recovery_floor;
 mod retention;
 mod segments;
 mod start_file;
 mod truncate;
-mod unsaved;
 mod view;
 
 pub use append::Appended;
 pub use flush::{FlushDone, FlushJob};
 pub use journal_sync::{JournalSyncDone, JournalSyncRequest};
 pub use open::Recovery;
-pub(crate) use open_inputs::{Checkpointed, OpenLog};
 pub use page_cache::OldPages;
 pub use retention::{DeletedSegment, Retention};
 

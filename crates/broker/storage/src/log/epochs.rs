@@ -7,7 +7,6 @@ use arc_swap::ArcSwap;
 
 use ottla_types::{LeaderEpoch, Offset};
 
-use super::partition_dir::PartitionDir;
 use super::view::LogView;
 use crate::derived::PendingEpochs;
 use crate::dir_state::check_partition_read;
@@ -15,6 +14,7 @@ use crate::epoch_cache::{EpochCache, EpochEnd};
 use crate::error::{DiskError, LogError};
 use crate::files::names;
 use crate::files::{is_unreadable, read_small_file};
+use crate::partition_dir::PartitionDir;
 use crate::segment::list::SegmentList;
 
 /// Maximum size of `leader-epoch-checkpoint`. A larger file is treated as corrupt.

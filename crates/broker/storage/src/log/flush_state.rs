@@ -12,11 +12,11 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::Offset;
 
 use super::dir_sync::DirSync;
-use super::partition_dir::PartitionDir;
-use super::recovery_floor::RecoveryFloor;
 use super::segments::Segments;
 use crate::dir_state::{DirState, LiveOffsets};
 use crate::error::DiskError;
+use crate::partition_dir::PartitionDir;
+use crate::partition_dir::recovery_floor::RecoveryFloor;
 use crate::segment::Segment;
 
 /// A log's flushed offset, and the segments and directory entries that wait for an fsync.

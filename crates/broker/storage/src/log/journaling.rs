@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{Offset, PartitionId};
 
-use super::partition_dir::PartitionDir;
 use super::prepare::PreparedBatch;
 use crate::config::LogConfig;
 use crate::error::DiskError;
 use crate::journal::{Journal, JournalEntry, JournalTicket, JournaledSegment};
+use crate::partition_dir::PartitionDir;
 use crate::segment::{Segment, SegmentEnd};
 
 #[derive(Debug)]

@@ -22,18 +22,12 @@ use ottla_types::{LogGeneration, Offset};
 
 use super::{
     Log,
-    active_file::ActiveFile,
     compact::CleaningPlanner,
-    damage::{has_quarantined_data, quarantine_path},
     epochs::LeaderEpochs,
     flush_state::FlushState,
     journaling::Journaling,
-    open_inputs::{Listing, OpenLog},
     page_cache::PageCursor,
-    partition_dir::PartitionDir,
     producer_state::ProducerState,
-    recover::{BadHeader, Recovered, recover_segments},
-    recovery_floor::{RecoveryFloor, decode_floor},
     segments::{Segments, UNSYNCED_SEGMENTS_MAX},
     start_file::LogStart,
 };
@@ -45,9 +39,19 @@ use crate::{
     error::LogError,
     files::{Entry, names, read_small_file},
     journal::Replayed,
+    partition_dir::{
+        PartitionDir,
+        active_file::ActiveFile,
+        quarantine::{has_quarantined_data, quarantine_path},
+        recovery_floor::{RecoveryFloor, decode_floor},
+    },
     producers::aborted::AbortedIndex,
     reader::{LogReader, Shared, Snapshot},
     segment::{active::ActiveSegment, list::SegmentList},
+    start::{
+        evidence::{Listing, OpenLog},
+        segments::{BadHeader, Recovered, finish_swap, recover_segments},
+    },
 };
 
 /// What opening a log found on disk, and what it had to repair.
@@ -266,7 +270,7 @@ impl OpenLog {
                 self.state.remove_file(&self.dir.join(name))?;
                 changed = true;
             } else if let Some((base, names::LOG)) = swap_of {
-                super::recover::finish_swap(self, base)?;
+                finish_swap(self, base)?;
                 changed = true;
             }
         }

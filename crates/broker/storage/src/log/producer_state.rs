@@ -13,15 +13,15 @@ use ottla_mutants::{Mutant, active};
 use ottla_records::{BatchHeader, EndTransaction};
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset, TimeBounds};
 
-use super::partition_dir::PartitionDir;
 use super::segments::Segments;
-use super::unsaved::UnsavedProducers;
 use crate::derived::producer_snapshot;
 use crate::derived::txn_index::Manifest;
 use crate::derived::{DerivedFiles, PendingSnapshot};
 use crate::epoch_cache::EpochCache;
 use crate::error::DiskError;
 use crate::files::names;
+use crate::partition_dir::PartitionDir;
+use crate::partition_dir::unsaved::UnsavedProducers;
 use crate::producers::aborted::AbortedTransaction;
 use crate::producers::{ActiveProducer, Producers, SequenceVerdict};
 

@@ -9,7 +9,6 @@ use std::sync::{Arc, Weak};
 
 use ottla_types::{Offset, WallClockMs};
 
-use super::partition_dir::{PartitionDir, SUFFIXES};
 use super::segments::Segments;
 use super::view::LogView;
 use crate::derived::DerivedFiles;
@@ -17,6 +16,7 @@ use crate::dir_state::DirState;
 use crate::error::{DiskError, LogError};
 use crate::files::names;
 use crate::files::{Access, File, RemovedFile};
+use crate::partition_dir::{PartitionDir, SUFFIXES};
 use crate::segment::Segment;
 
 /// The time and size limits of a log's retention. `None` means no limit.

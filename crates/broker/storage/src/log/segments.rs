@@ -12,7 +12,7 @@ use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
 use ottla_types::{LogGeneration, Offset, WallClockMs};
 
-use super::{active_file::ActiveFile, damage::quarantine, partition_dir::PartitionDir};
+use crate::partition_dir::{PartitionDir, active_file::ActiveFile, quarantine::quarantine};
 use crate::{
     config::LogConfig,
     error::DiskError,

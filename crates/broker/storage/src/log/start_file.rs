@@ -13,11 +13,11 @@ use std::sync::atomic::Ordering;
 
 use ottla_types::Offset;
 
-use super::partition_dir::PartitionDir;
 use crate::dir_state::LiveOffsets;
 use crate::error::DiskError;
 use crate::files::names;
 use crate::files::{Access, is_no_space};
+use crate::partition_dir::PartitionDir;
 use crate::reader::Shared;
 
 /// A log's start offset, and the file that records it.

@@ -15,10 +15,10 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::Log;
-use super::damage::clear_quarantine;
 use super::segments::Detached;
 use crate::epoch_cache::EpochEnd;
 use crate::error::LogError;
+use crate::partition_dir::quarantine::clear_quarantine;
 use crate::producers::Producers;
 
 impl Log {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use ottla_types::{LeaderEpoch, Offset};
 
-use super::partition_dir::PartitionDir;
 use super::segments::Segments;
 use crate::cleaner_marks::CleanerMarks;
 use crate::error::LogError;
+use crate::partition_dir::PartitionDir;
 use crate::reader::{LogReader, Shared};
 use crate::segment::Segment;
 use crate::segment::scan::{HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError};

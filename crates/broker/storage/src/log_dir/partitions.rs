@@ -22,7 +22,8 @@ use crate::files::meta;
 use crate::files::names;
 use crate::files::parallel;
 use crate::files::{Access, Entry, read_small_file};
-use crate::log::{Checkpointed, Log, OpenLog, Recovery};
+use crate::log::{Log, Recovery};
+use crate::start::evidence::{Checkpointed, OpenLog};
 
 /// The partition directories of a log directory.
 #[derive(Debug, Default)]

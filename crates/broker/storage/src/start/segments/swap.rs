@@ -8,11 +8,11 @@ use crate::dir_state::check_partition_read;
 use crate::error::LogError;
 use crate::files::Access;
 use crate::files::names;
-use crate::log::open_inputs::OpenLog;
 use crate::segment::scan::{HeaderScan, SCAN_CHUNK};
+use crate::start::evidence::OpenLog;
 
 /// Deletes the segments that a `.swap` segment covers, and renames it into their place.
-pub(in crate::log) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), LogError> {
+pub(crate) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), LogError> {
     let swap = |suffix| {
         open.dir.join(format!(
             "{}{}",

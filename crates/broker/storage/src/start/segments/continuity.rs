@@ -16,12 +16,12 @@ use crate::segment::scan::{Corruption, HeaderScan, LOOKUP_CHUNK, ScanError};
 /// An invalid batch header in a sealed segment, for example of a batch that extends beyond the end
 /// of the file.
 #[derive(Debug)]
-pub(in crate::log) struct BadHeader {
-    pub(in crate::log) segment: Offset,
+pub(crate) struct BadHeader {
+    pub(crate) segment: Offset,
     /// The offset after the last valid batch.
-    pub(in crate::log) offset: Offset,
-    pub(in crate::log) position: u64,
-    pub(in crate::log) error: Corruption,
+    pub(crate) offset: Offset,
+    pub(crate) position: u64,
+    pub(crate) error: Corruption,
 }
 
 /// The end of a sealed segment.

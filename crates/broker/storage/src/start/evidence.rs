@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use ottla_types::{Offset, PartitionId, WallClockMs};
 
-use super::unsaved::UnsavedProducers;
 use crate::cleaner_marks::CleanerCheckpoint;
 use crate::config::LogConfig;
 use crate::dir_state::DirState;
 use crate::epoch_cache::EpochEnd;
 use crate::journal::Journal;
+use crate::partition_dir::unsaved::UnsavedProducers;
 use crate::segment::list::SegmentList;
 
 /// The checkpointed offsets of one log.
@@ -63,19 +63,19 @@ pub(crate) struct OpenLog {
 
 /// The files in a log's directory, by the base offset in their names.
 #[derive(Debug, Default)]
-pub(super) struct Listing {
-    pub(super) logs: BTreeSet<Offset>,
-    pub(super) indexed: BTreeSet<Offset>,
-    pub(super) snapshots: BTreeSet<Offset>,
-    pub(super) txn_indexes: BTreeSet<Offset>,
-    pub(super) log_start: Option<Offset>,
-    pub(super) unsaved: UnsavedProducers,
+pub(crate) struct Listing {
+    pub(crate) logs: BTreeSet<Offset>,
+    pub(crate) indexed: BTreeSet<Offset>,
+    pub(crate) snapshots: BTreeSet<Offset>,
+    pub(crate) txn_indexes: BTreeSet<Offset>,
+    pub(crate) log_start: Option<Offset>,
+    pub(crate) unsaved: UnsavedProducers,
     /// Whether a `.damaged` file exists, which marks corruption still to be reported to the
     /// controller.
-    pub(super) damaged: bool,
-    pub(super) lost_files: Vec<String>,
+    pub(crate) damaged: bool,
+    pub(crate) lost_files: Vec<String>,
     /// The contents of `ottla-segments`. Empty if that file is missing or corrupt.
-    pub(super) listed: SegmentList,
-    pub(super) has_segment_list: bool,
-    pub(super) has_cleaner_marks: bool,
+    pub(crate) listed: SegmentList,
+    pub(crate) has_segment_list: bool,
+    pub(crate) has_cleaner_marks: bool,
 }

@@ -4,7 +4,7 @@
 use ottla_format::RECOVERY_FLOOR;
 use ottla_types::Offset;
 
-use super::partition_dir::PartitionDir;
+use super::PartitionDir;
 use crate::dir_state::DirState;
 use crate::error::DiskError;
 use crate::files::names;
@@ -12,7 +12,7 @@ use crate::files::read_small_file;
 
 /// The state of one partition's `recovery-floor` file.
 #[derive(Debug)]
-pub(super) struct RecoveryFloor {
+pub(crate) struct RecoveryFloor {
     /// Set while the file exists. The file can be removed once a checkpoint with a higher serial
     /// number than this is durable.
     serial: Option<u64>,
@@ -21,26 +21,26 @@ pub(super) struct RecoveryFloor {
 impl RecoveryFloor {
     /// Returns the state for a log that is being opened. The next checkpoint that this process
     /// starts supersedes an existing file.
-    pub(super) fn new(state: &DirState, exists: bool) -> RecoveryFloor {
+    pub(crate) fn new(state: &DirState, exists: bool) -> RecoveryFloor {
         RecoveryFloor {
             serial: exists.then(|| state.checkpoints_begun()),
         }
     }
 
-    pub(super) fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.serial.is_some()
     }
 
     /// Returns whether a newer checkpoint has superseded the file.
     #[inline]
-    pub(super) fn is_obsolete(&self, state: &DirState) -> bool {
+    pub(crate) fn is_obsolete(&self, state: &DirState) -> bool {
         let done = state.checkpoints_done();
         self.serial.is_some_and(|serial| done > serial)
     }
 
     /// Durably writes `offset` to the `recovery-floor` file, unless the file already has a lower
     /// offset.
-    pub(super) fn lower_to(&mut self, dir: &PartitionDir, offset: Offset) -> Result<(), DiskError> {
+    pub(crate) fn lower_to(&mut self, dir: &PartitionDir, offset: Offset) -> Result<(), DiskError> {
         let state = dir.state();
         let path = dir.join(names::RECOVERY_FLOOR);
         let lower = if self.exists() {
@@ -58,7 +58,7 @@ impl RecoveryFloor {
     }
 
     /// Removes the file. The caller syncs the directory.
-    pub(super) fn remove(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
+    pub(crate) fn remove(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
         dir.state().remove_file(&dir.join(names::RECOVERY_FLOOR))?;
         self.serial = None;
         Ok(())
@@ -71,7 +71,7 @@ fn encode_floor(offset: Offset) -> Vec<u8> {
 
 /// Decodes the `recovery-floor` file. A corrupt file yields offset 0, so the whole log is
 /// recovered.
-pub(super) fn decode_floor(bytes: &[u8]) -> Offset {
+pub(crate) fn decode_floor(bytes: &[u8]) -> Offset {
     let body = RECOVERY_FLOOR.open(bytes).unwrap_or_default();
     Offset::saturating(body.try_into().map_or(0, i64::from_be_bytes))
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ottla_types::Offset;
 
-use super::open_inputs::{Listing, OpenLog};
+use super::evidence::{Listing, OpenLog};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::names;
@@ -21,25 +21,25 @@ use crate::segment::list::SegmentList;
 use crate::segment::scan::{SCAN_CHUNK, ScanError};
 use crate::segment::{Segment, SegmentEnd};
 
-pub(super) use continuity::BadHeader;
-pub(super) use swap::finish_swap;
+pub(crate) use continuity::BadHeader;
+pub(crate) use swap::finish_swap;
 
 /// The segments of a log after recovery, and what recovery found.
 #[derive(Debug)]
-pub(super) struct Recovered {
-    pub(super) sealed: Vec<Arc<Segment>>,
-    pub(super) active: ActiveSegment,
-    pub(super) truncated_bytes: u64,
-    pub(super) scanned_bytes: u64,
-    pub(super) indexes_rebuilt: usize,
-    pub(super) damaged: bool,
+pub(crate) struct Recovered {
+    pub(crate) sealed: Vec<Arc<Segment>>,
+    pub(crate) active: ActiveSegment,
+    pub(crate) truncated_bytes: u64,
+    pub(crate) scanned_bytes: u64,
+    pub(crate) indexes_rebuilt: usize,
+    pub(crate) damaged: bool,
     /// The first invalid batch header that was found in a sealed segment.
-    pub(super) bad_header: Option<BadHeader>,
+    pub(crate) bad_header: Option<BadHeader>,
     /// Whether directory entries changed, so that the directory needs an fsync.
-    pub(super) changed: bool,
+    pub(crate) changed: bool,
     /// Whether the last segment is as a clean shutdown left it. The journal then has nothing of the
     /// log, because the first append after a start syncs its segment.
-    pub(super) was_closed: bool,
+    pub(crate) was_closed: bool,
 }
 
 /// A segment file found on disk during recovery.
@@ -56,7 +56,7 @@ impl OpenLog {
         self.dir.join(names::segment_file(base_offset, suffix))
     }
 
-    pub(super) fn remove_segment(&self, base_offset: Offset) -> Result<(), DiskError> {
+    pub(crate) fn remove_segment(&self, base_offset: Offset) -> Result<(), DiskError> {
         let suffixes = [
             names::LOG,
             names::OFFSET_INDEX,
@@ -85,7 +85,7 @@ impl OpenLog {
     }
 
     /// Returns the offset below which the checkpoints or the journal show the log to have been durable.
-    pub(super) fn durable_offset(&self) -> Offset {
+    pub(crate) fn durable_offset(&self) -> Offset {
         let point = self.checkpointed.recovery_point.unwrap_or(Offset::ZERO);
         let high_watermark = self.checkpointed.high_watermark.unwrap_or(Offset::ZERO);
         let mark = if self.checkpointed.high_watermark_is_durable {
@@ -115,7 +115,7 @@ impl OpenLog {
 }
 
 /// Verifies the segments, truncates the log at the first invalid batch, and opens the rest.
-pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Recovered, LogError> {
+pub(crate) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Recovered, LogError> {
     let mut candidates = open.candidates(listing)?;
     let mut recovery = SegmentRecovery {
         open,

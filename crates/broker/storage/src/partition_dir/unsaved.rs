@@ -20,14 +20,14 @@ const RANGES_MAX: usize = 5;
 
 /// The file `unsaved-producers_<first id>-<last id>[-<epoch>]_...` of one partition directory.
 #[derive(Debug, Default)]
-pub(super) struct UnsavedProducers {
+pub(crate) struct UnsavedProducers {
     /// `None` if there is no such file.
     name: Option<String>,
 }
 
 impl UnsavedProducers {
     /// Remembers `name`, a file in the partition directory, if it is the `unsaved-producers` file.
-    pub(super) fn on_file_found(&mut self, name: &str) {
+    pub(crate) fn on_file_found(&mut self, name: &str) {
         if name.starts_with(PREFIX) {
             self.name = Some(name.to_owned());
         }
@@ -36,7 +36,7 @@ impl UnsavedProducers {
     /// Returns the producer state of a log whose first batches were deleted without a snapshot.
     /// Only the producer ids are taken from the `outdated` state, because its old sequence numbers
     /// would let a retry of a deleted batch pass as new.
-    pub(super) fn state_after_loss(&self, outdated: &Producers) -> Producers {
+    pub(crate) fn state_after_loss(&self, outdated: &Producers) -> Producers {
         let mut state = Producers::default();
         state.forgotten = self.ids_with(outdated);
         state.forgotten.extend([IdRange::UNKNOWN]);
@@ -48,7 +48,7 @@ impl UnsavedProducers {
     ///
     /// # Errors
     /// Fails if the directory cannot be changed. The caller must then keep the batches.
-    pub(super) fn record(
+    pub(crate) fn record(
         &mut self,
         state: &DirState,
         dir: &Path,
@@ -87,7 +87,7 @@ impl UnsavedProducers {
     }
 
     /// Removes the file.
-    pub(super) fn clear(&mut self, state: &DirState, dir: &Path) -> Result<(), DiskError> {
+    pub(crate) fn clear(&mut self, state: &DirState, dir: &Path) -> Result<(), DiskError> {
         if let Some(name) = &self.name {
             state.remove_file(&dir.join(name))?;
         }

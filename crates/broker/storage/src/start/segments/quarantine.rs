@@ -6,7 +6,7 @@ use crate::dir_state::check_partition_read;
 use crate::error::LogError;
 use crate::files::names;
 use crate::files::{Access, is_no_space, read_zeroing_bad_pages, write_bytes_at};
-use crate::log::damage::quarantine_path;
+use crate::partition_dir::quarantine::quarantine_path;
 use crate::segment::scan::SCAN_CHUNK;
 
 impl SegmentRecovery<'_> {

@@ -1,4 +1,10 @@
-//! A log's directory, and the operations on all files of one segment.
+//! A log's directory, the operations on all files of one segment, and the small files that both a start
+//! and a running log change.
+
+pub(crate) mod active_file;
+pub(crate) mod quarantine;
+pub(crate) mod recovery_floor;
+pub(crate) mod unsaved;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +19,7 @@ use crate::segment::active::ActiveSegment;
 
 /// A segment's file suffixes in deletion order. `.log` is first, because startup removes orphaned
 /// indexes.
-pub(super) const SUFFIXES: [&str; 4] = [
+pub(crate) const SUFFIXES: [&str; 4] = [
     names::LOG,
     names::OFFSET_INDEX,
     names::TIME_INDEX,
@@ -22,37 +28,37 @@ pub(super) const SUFFIXES: [&str; 4] = [
 
 /// The path of a partition directory, and the log directory through which its files are reached.
 #[derive(Debug)]
-pub(super) struct PartitionDir {
+pub(crate) struct PartitionDir {
     state: Arc<DirState>,
     path: PathBuf,
 }
 
 impl PartitionDir {
-    pub(super) fn new(state: Arc<DirState>, path: PathBuf) -> PartitionDir {
+    pub(crate) fn new(state: Arc<DirState>, path: PathBuf) -> PartitionDir {
         PartitionDir { state, path }
     }
 
     #[inline]
-    pub(super) fn state(&self) -> &Arc<DirState> {
+    pub(crate) fn state(&self) -> &Arc<DirState> {
         &self.state
     }
 
     #[inline]
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    pub(super) fn join(&self, name: impl AsRef<Path>) -> PathBuf {
+    pub(crate) fn join(&self, name: impl AsRef<Path>) -> PathBuf {
         self.path.join(name)
     }
 
     /// Fsyncs the directory.
-    pub(super) fn sync(&self) -> Result<(), DiskError> {
+    pub(crate) fn sync(&self) -> Result<(), DiskError> {
         self.state.sync_dir(&self.path)
     }
 
     /// Creates an empty segment. The caller syncs the directory.
-    pub(super) fn create_segment(
+    pub(crate) fn create_segment(
         &self,
         base_offset: Offset,
         now: WallClockMs,
@@ -60,7 +66,7 @@ impl PartitionDir {
         ActiveSegment::create(&self.state, &self.path, base_offset, now)
     }
 
-    pub(super) fn remove_segment(&self, base_offset: Offset) -> Result<(), DiskError> {
+    pub(crate) fn remove_segment(&self, base_offset: Offset) -> Result<(), DiskError> {
         for suffix in SUFFIXES {
             self.state
                 .remove_file(&self.join(names::segment_file(base_offset, suffix)))?;
@@ -69,7 +75,7 @@ impl PartitionDir {
     }
 
     /// Renames a segment's files to `.deleted`.
-    pub(super) fn rename_to_deleted(&self, segment: &Segment) -> Result<(), DiskError> {
+    pub(crate) fn rename_to_deleted(&self, segment: &Segment) -> Result<(), DiskError> {
         for suffix in SUFFIXES {
             let name = names::segment_file(segment.base_offset, suffix);
             self.state.mark_deleted(&self.join(name))?;

@@ -11,14 +11,14 @@ use std::path::{Path, PathBuf};
 
 use ottla_types::Offset;
 
-use super::partition_dir::PartitionDir;
+use super::PartitionDir;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::DiskError;
 use crate::files::Access;
 use crate::files::names;
 
 /// Renames a segment to `.damaged`.
-pub(super) fn quarantine(dir: &PartitionDir, base_offset: Offset) -> Result<(), DiskError> {
+pub(crate) fn quarantine(dir: &PartitionDir, base_offset: Offset) -> Result<(), DiskError> {
     let from = dir.join(names::segment_file(base_offset, names::LOG));
     let target = quarantine_path(dir.state(), dir.path(), base_offset, names::DAMAGED)?;
     match dir.state().files.rename(&from, &target) {
@@ -32,7 +32,7 @@ pub(super) fn quarantine(dir: &PartitionDir, base_offset: Offset) -> Result<(), 
 
 /// Deletes the `.damaged` files if the log was re-replicated from the leader, and otherwise renames
 /// them to `.lost`. Returns the names of all `.lost` files.
-pub(super) fn clear_quarantine(
+pub(crate) fn clear_quarantine(
     dir: &PartitionDir,
     rereplicated: bool,
 ) -> Result<Vec<String>, DiskError> {
@@ -53,7 +53,7 @@ pub(super) fn clear_quarantine(
 }
 
 /// Returns whether a `.damaged` file in `dir` is more than a marker.
-pub(super) fn has_quarantined_data(state: &DirState, dir: &Path) -> Result<bool, DiskError> {
+pub(crate) fn has_quarantined_data(state: &DirState, dir: &Path) -> Result<bool, DiskError> {
     for name in files_ending_in(state, dir, names::DAMAGED)? {
         if !is_free(state, &dir.join(name))? {
             return Ok(true);
@@ -63,7 +63,7 @@ pub(super) fn has_quarantined_data(state: &DirState, dir: &Path) -> Result<bool,
 }
 
 /// Returns a quarantine path for the segment that does not overwrite any non-empty file.
-pub(super) fn quarantine_path(
+pub(crate) fn quarantine_path(
     state: &DirState,
     dir: &Path,
     base_offset: Offset,

@@ -22,7 +22,7 @@ use crate::files::{Access, Entry, is_no_space};
 
 /// The empty file whose name records a partition's index and the base offset of its active segment.
 #[derive(Debug)]
-pub(super) struct ActiveFile {
+pub(crate) struct ActiveFile {
     partition: PartitionIndex,
     /// The base offset in the file's name. `None` if there is no file, and `Some(None)` if the name
     /// has no base offset.
@@ -34,7 +34,7 @@ impl ActiveFile {
     ///
     /// # Errors
     /// Fails if the directory holds another partition's log, or an outdated file cannot be removed.
-    pub(super) fn find(
+    pub(crate) fn find(
         state: &DirState,
         dir: &Path,
         entries: &[Entry],
@@ -65,16 +65,16 @@ impl ActiveFile {
         Ok(file)
     }
 
-    pub(super) fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.recorded.is_some()
     }
 
-    pub(super) fn base_offset(&self) -> Option<Offset> {
+    pub(crate) fn base_offset(&self) -> Option<Offset> {
         self.recorded.flatten()
     }
 
     /// Drops the base offset from the name, and syncs the directory.
-    pub(super) fn clear(&mut self, state: &DirState, dir: &Path) -> Result<(), DiskError> {
+    pub(crate) fn clear(&mut self, state: &DirState, dir: &Path) -> Result<(), DiskError> {
         let before = self.base_offset();
         self.record(state, dir, None)?;
         state.sync_dir(dir).inspect_err(|_| {
@@ -86,7 +86,7 @@ impl ActiveFile {
 
     /// Records `base_offset` in the file's name, by renaming or creating the file. On a full disk,
     /// the log continues without the file.
-    pub(super) fn record(
+    pub(crate) fn record(
         &mut self,
         state: &DirState,
         dir: &Path,
