@@ -12,7 +12,7 @@ use ottla_types::{Offset, WallClockMs};
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
 use crate::files::names;
-use crate::files::{Files, is_unreadable, read_small_file};
+use crate::files::{Files, SmallFile, is_unreadable, read_small_file};
 
 /// Three offsets and a timestamp.
 const BODY_BYTES: usize = 4 * 8;
@@ -121,17 +121,15 @@ pub struct CleanerCheckpoint {
 }
 
 impl CleanerCheckpoint {
-    /// Reads a partition's `cleaner-marks` file. Returns the default if it is missing, and `None`
-    /// if it is corrupt.
-    pub(crate) fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, DiskError> {
+    /// Reads a partition's `cleaner-marks` file.
+    pub(crate) fn read(files: &dyn Files, dir: &Path) -> Result<SmallFile<Self>, DiskError> {
         let path = dir.join(names::CLEANER_MARKS);
         match read_small_file(files, &path, HEADER_BYTES + BODY_BYTES) {
-            Ok(None) => Ok(Some(Self::default())),
-            Ok(Some(bytes)) => Ok(Self::decode(&bytes).ok()),
+            Ok(bytes) => Ok(SmallFile::decode(bytes, |bytes| Self::decode(bytes).ok())),
             Err(error)
                 if is_unreadable(&error) || error.kind() == std::io::ErrorKind::InvalidData =>
             {
-                Ok(None)
+                Ok(SmallFile::Corrupt)
             }
             Err(error) => check_partition_read("read", &path, Err(error)),
         }

@@ -333,6 +333,25 @@ pub(crate) fn read_zeroing_bad_pages(
     Ok(filled)
 }
 
+/// What a small file with a checksum or a strict syntax was found to hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum SmallFile<T> {
+    #[default]
+    Missing,
+    Corrupt,
+    Intact(T),
+}
+
+impl<T> SmallFile<T> {
+    /// Decodes the result of [`read_small_file`].
+    pub(crate) fn decode(bytes: Option<Vec<u8>>, decode: impl FnOnce(&[u8]) -> Option<T>) -> Self {
+        match bytes {
+            None => SmallFile::Missing,
+            Some(bytes) => decode(&bytes).map_or(SmallFile::Corrupt, SmallFile::Intact),
+        }
+    }
+}
+
 /// Reads a whole file. Returns `None` if it does not exist, and `InvalidData` if it is larger than
 /// `bytes_max`.
 pub(crate) fn read_small_file(

@@ -25,7 +25,8 @@
 //! * An offset is reported as flushed only when its data and directory entries are durable, and
 //!   only within the same log generation (guarantee `acked-means-replicated`).
 //!
-//! Start with [`LogDir`], then [`Log`]. Tools that only read files use [`inspect`].
+//! Start with [`LogDir`], then [`Log`]. `start.rs` says what a start believes, and what happens if a file is
+//! missing. Tools that only read files use [`inspect`].
 
 mod cleaner;
 mod cleaner_marks;
@@ -74,3 +75,4 @@ pub use log_dir::{
 pub use producers::aborted::AbortedTransaction;
 pub use producers::{ActiveProducer, PRODUCER_BYTES, SequenceVerdict};
 pub use reader::{BATCH_BYTES_MAX, Damage, LogReader, LogScrub, LogSlice};
+pub use start::judge::directory::MissingLog;

@@ -63,6 +63,7 @@ pub use append::Appended;
 pub use flush::{FlushDone, FlushJob};
 pub use journal_sync::{JournalSyncDone, JournalSyncRequest};
 pub use open::Recovery;
+pub(crate) use open::{OpenLog, Origin};
 pub use page_cache::OldPages;
 pub use retention::{DeletedSegment, Retention};
 

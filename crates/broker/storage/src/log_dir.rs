@@ -28,6 +28,7 @@ mod checkpoint;
 mod checkpoint_copy;
 mod checkpoints;
 mod copy;
+mod evidence;
 mod high_watermarks;
 mod identity;
 mod journaling;

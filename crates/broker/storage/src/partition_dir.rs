@@ -52,6 +52,10 @@ impl PartitionDir {
         self.path.join(name)
     }
 
+    pub(crate) fn segment_path(&self, base_offset: Offset, suffix: &str) -> PathBuf {
+        self.join(names::segment_file(base_offset, suffix))
+    }
+
     /// Fsyncs the directory.
     pub(crate) fn sync(&self) -> Result<(), DiskError> {
         self.state.sync_dir(&self.path)
@@ -69,7 +73,7 @@ impl PartitionDir {
     pub(crate) fn remove_segment(&self, base_offset: Offset) -> Result<(), DiskError> {
         for suffix in SUFFIXES {
             self.state
-                .remove_file(&self.join(names::segment_file(base_offset, suffix)))?;
+                .remove_file(&self.segment_path(base_offset, suffix))?;
         }
         Ok(())
     }

@@ -24,6 +24,11 @@ use self::misplaced::IndexedFile;
 use self::scan::{Corruption, HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError};
 use crate::files::File;
 
+/// While this many sealed segments wait for their fsync, a segment rolls only when it is full. A
+/// producer chooses the record timestamps, and could otherwise force a roll by `segment.ms`, with
+/// three fsyncs, for each small batch (guarantee `tenant-fairness`).
+pub(crate) const UNSYNCED_SEGMENTS_MAX: usize = 8;
+
 /// The end of a segment, as a file position and an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use ottla_events::{Kind, Severity};
 use ottla_metadata::{Command, ConfigResource, DirectoryEpoch, Image, Registration};
-use ottla_storage::{LogDir, LogDirError};
+use ottla_storage::{LogDir, LogDirError, MissingLog};
 use ottla_types::PartitionId;
 
 use super::Parts;
@@ -288,7 +288,10 @@ impl Parts {
         for (id, record) in image.partitions_of(broker_id) {
             // The disk may have proof that the missing log had records. Without such proof, the log
             // may never have been created.
-            let had_records = || self.disks.iter().any(|disk| disk.log_dir.has_vanished(id));
+            let had_records = || {
+                let mut disks = self.disks.iter();
+                disks.any(|disk| disk.log_dir.judge_missing_log(id) == MissingLog::Vanished)
+            };
             let is_electable = record.expects_log_on(broker_id)
                 || (record.restore_may_have_ended() && had_records());
             // The log of a partition that is being imported may still be in its stray directory.
@@ -345,7 +348,7 @@ impl Parts {
             && self
                 .disks
                 .iter()
-                .all(|disk| disk.log_dir.was_never_written(id))
+                .all(|disk| disk.log_dir.judge_missing_log(id) == MissingLog::NeverWritten)
     }
 
     /// Alerts the operator if the controller found the log directory to be an older copy (guarantee

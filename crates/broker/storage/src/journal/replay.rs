@@ -18,7 +18,9 @@ use crate::cleaner_marks::CleanerCheckpoint;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::DiskError;
 use crate::files::names;
-use crate::files::{Access, Entry, File, is_unreadable, read_until_error, write_bytes_at};
+use crate::files::{
+    Access, Entry, File, SmallFile, is_unreadable, read_until_error, write_bytes_at,
+};
 use crate::segment::index::StoredEntries;
 use crate::segment::scan::{
     HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError, check_body,
@@ -87,7 +89,11 @@ impl<'a> FoundLog<'a> {
             last_durable: files
                 .filter_map(|name| names::parse_log_active_file(name)?.1)
                 .max(),
-            compacted_below: cleaner.map_or(Offset::MAX, |cleaner| cleaner.marks.touched),
+            compacted_below: match cleaner {
+                SmallFile::Missing => Offset::ZERO,
+                SmallFile::Corrupt => Offset::MAX,
+                SmallFile::Intact(cleaner) => cleaner.marks.touched,
+            },
             base_offsets,
         })
     }

@@ -253,12 +253,6 @@ impl Log {
             .is_snapshot_due(self.config.producer_snapshot_bytes)
     }
 
-    /// Returns whether the lack of a segment list would make the next start read more of the log. A
-    /// start reads all of a log without a producer snapshot in any case.
-    pub(super) fn needs_segment_list(&self) -> bool {
-        self.derived.lacks_segment_list() && self.producers.newest_snapshot().is_some()
-    }
-
     /// Returns how many truncations have begun since the log was opened. The number wraps.
     #[inline]
     pub fn truncations(&self) -> u32 {

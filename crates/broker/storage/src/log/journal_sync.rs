@@ -11,7 +11,8 @@
 
 use ottla_types::{LogGeneration, Offset};
 
-use super::{Log, segments::UNSYNCED_SEGMENTS_MAX};
+use super::Log;
+use crate::segment::UNSYNCED_SEGMENTS_MAX;
 use crate::{error::LogError, journal::JournalEntry};
 
 /// One log's share of a journal sync: the appends that [`crate::LogDir::sync_journal`] makes

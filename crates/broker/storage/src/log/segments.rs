@@ -12,24 +12,19 @@ use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
 use ottla_types::{LogGeneration, Offset, WallClockMs};
 
-use crate::partition_dir::{PartitionDir, active_file::ActiveFile, quarantine::quarantine};
 use crate::{
     config::LogConfig,
     error::DiskError,
     files::names,
+    partition_dir::{PartitionDir, active_file::ActiveFile, quarantine::quarantine},
     reader::Snapshot,
     segment::{
-        Segment,
+        Segment, UNSYNCED_SEGMENTS_MAX,
         active::{ActiveSegment, FoundSegment, Pending},
         index::StoredEntries,
         scan::ScanError,
     },
 };
-
-/// While this many sealed segments wait for their fsync, a segment rolls only when it is full. A
-/// producer chooses the record timestamps, and could otherwise force a roll by `segment.ms`, with
-/// three fsyncs, for each small batch (guarantee `tenant-fairness`).
-pub(super) const UNSYNCED_SEGMENTS_MAX: usize = 8;
 
 /// A log's segments. Methods that take an index count from the oldest segment, and the active
 /// segment has the last index.

@@ -63,42 +63,6 @@ impl LogView<'_> {
         Ok(())
     }
 
-    /// Returns whether the intact batches show more compaction than the marks. It may read the whole
-    /// log. Corruption is no such sign, because a follower would then discard its intact copy.
-    pub(super) fn shows_compaction(&self) -> Result<bool, LogError> {
-        for segment in self.segments.iter() {
-            let shown = self.segment_shows_compaction(segment);
-            match self.check_scan(shown, segment, segment.base_offset) {
-                Ok(false) | Err(LogError::Corrupt { .. }) => {}
-                result => return result,
-            }
-        }
-        Ok(false)
-    }
-
-    fn segment_shows_compaction(&self, segment: &Segment) -> Result<bool, ScanError> {
-        let marks = self.cleaner_marks();
-        let end = segment.end();
-        let mut scan = HeaderScan::new(&*segment.file, 0, end.position, SCAN_CHUNK);
-        let mut previous_end = Some(segment.base_offset);
-        while let Some(found) = scan.next()? {
-            // Only the log's first batch may begin before its segment.
-            let overlaps = segment.base_offset > self.start_offset
-                && found.header.first_offset() < segment.base_offset;
-            match scan.verify(&found, end.offset) {
-                Ok(()) if marks.are_contradicted_by(previous_end, &found.header) => {
-                    return Ok(true);
-                }
-                Ok(()) if !overlaps => {
-                    previous_end = previous_end.and(Some(found.header.next_offset()));
-                }
-                Ok(()) | Err(ScanError::Bad { .. }) => previous_end = None,
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(false)
-    }
-
     /// Returns the leader epoch of the batch that contains `offset`.
     pub(super) fn batch_epoch(&self, offset: Offset) -> Result<Option<LeaderEpoch>, LogError> {
         for segment in self.segments.iter() {

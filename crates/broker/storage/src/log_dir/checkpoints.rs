@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::MutexGuard;
 
-use ottla_types::{Offset, PartitionId, PartitionIndex, StrayKind, TopicId};
+use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
 
 use super::{Key, LogDir, checkpoint_copy, page_logs};
 use crate::dir_state::{ClampedOffsets, DirState, Submitted};
@@ -23,6 +23,7 @@ use crate::error::{DiskError, LogDirError};
 use crate::files::names;
 use crate::files::read_small_file;
 use crate::log_dir::checkpoint::{self, Offsets};
+use crate::start::evidence::Checkpointed;
 
 const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
@@ -168,16 +169,14 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Returns whether any checkpoint has an offset above zero for the log.
-    pub(super) fn has_offsets(&self, key: &Key) -> bool {
-        let entries = [
-            &self.recovery_points,
-            &self.log_starts,
-            &self.high_watermarks,
-        ];
-        entries
-            .iter()
-            .any(|offsets| offsets.get(key) > Some(&Offset::ZERO))
+    pub(super) fn of(&self, key: &Key) -> Checkpointed {
+        Checkpointed {
+            recovery_point: self.recovery_points.get(key).copied(),
+            log_start_offset: self.log_starts.get(key).copied(),
+            high_watermark: self.high_watermarks.get(key).copied(),
+            high_watermark_is_durable: !self.page_logs.contains(key),
+            flushed: self.flushed.get(key).copied(),
+        }
     }
 
     fn written_logs(&self) -> BTreeSet<PartitionId> {
@@ -256,32 +255,12 @@ impl Checkpoints {
 }
 
 impl LogDir {
-    /// Returns whether a partition had records at the last checkpoint or by its saved high watermark, and
-    /// was not deleted since. Call it at startup, for a partition without a directory.
-    pub fn has_vanished(&self, id: PartitionId) -> bool {
-        let committed = self.high_watermarks.committed_end(id).unwrap_or_default();
-        let was_written = self.checkpoints.lock().written_before.contains(&id)
-            || (self.new_logs.contains(id) && committed.offset > Offset::ZERO);
-        was_written && !self.with_soft_deleted(|logs| logs.contains_key(&id))
-    }
-
     /// Forgets which logs had records before this start, now that the controller knows which of them are
     /// missing. Keeps those that are `offline`, and with them their saved high watermarks: whenever such a
     /// log is opened, they must show whether it is whole (guarantee `leader-completeness`).
     pub fn forget_missing_logs(&self, offline: impl Fn(PartitionId) -> bool) {
         let mut checkpoints = self.checkpoints.lock();
         checkpoints.written_before.retain(|id| offline(*id));
-    }
-
-    /// Returns whether a partition is known to have had no record in this log directory, or was
-    /// deleted from it. Call it at startup, for a partition without a directory.
-    pub fn was_never_written(&self, id: PartitionId) -> bool {
-        !crate::upgrade::lacks_records(self.level())
-            && !self.failed()
-            && self.stray_count_of(StrayKind::WholeLog) == 0
-            && !self.with_soft_deleted(|logs| logs.contains_key(&id))
-            && !self.new_logs.contains(id)
-            && !self.checkpoints.lock().written_before.contains(&id)
     }
 
     /// Writes the checkpoint files. Partitions not in `entries` keep their entries, capped by their

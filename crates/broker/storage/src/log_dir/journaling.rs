@@ -176,15 +176,6 @@ impl LogDir {
         Ok(handed)
     }
 
-    /// Returns whether a checkpoint, a marker or a saved high watermark shows that the log was written in this directory.
-    pub fn has_record_of(&self, topic: &str, id: PartitionId) -> bool {
-        let checkpoints = self.checkpoints.lock();
-        checkpoints.written_before.contains(&id)
-            || checkpoints.has_offsets(&(topic.to_owned(), id.partition))
-            || self.new_logs.contains(id)
-            || self.high_watermarks.committed_end(id).is_some()
-    }
-
     /// Marks a log whose [`Recovery::may_need_other_journal`] is set as damaged, because that journal is
     /// not available.
     ///

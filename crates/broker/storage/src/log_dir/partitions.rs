@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId, WallClockMs, with_causes};
+use ottla_types::{PartitionId, PartitionIndex, TopicId, WallClockMs, with_causes};
 
 use super::Key;
 use super::reservations::Reservation;
@@ -21,9 +21,10 @@ use crate::error::{DiskError, LogDirError, LogError};
 use crate::files::meta;
 use crate::files::names;
 use crate::files::parallel;
-use crate::files::{Access, Entry, read_small_file};
-use crate::log::{Log, Recovery};
-use crate::start::evidence::{Checkpointed, OpenLog};
+use crate::files::{Access, Entry, SmallFile, read_small_file};
+use crate::log::{Log, OpenLog, Origin, Recovery};
+use crate::start::evidence::{Recorded, Shutdown};
+use crate::start::judge::directory::{self, Contents, Owner};
 
 /// The partition directories of a log directory.
 #[derive(Debug, Default)]
@@ -214,34 +215,35 @@ impl LogDir {
         now: WallClockMs,
     ) -> Result<(Log, Recovery), LogError> {
         let dir = self.partition_path(topic, id.partition);
-        let created = self.claim(&dir, &key, id)?;
-        let was_unwritten = !created && self.is_unwritten(topic, id.partition);
-        if !created && !was_unwritten {
-            self.ensure_not_swapped(&key)?;
-        }
-        if created || was_unwritten || is_synced {
+        let origin = match self.claim(&dir, &key, id)? {
+            true => Origin::Created,
+            false => match self.judge_contents(&key) {
+                Contents::Unwritten => Origin::Unwritten,
+                Contents::Emptied => self.ensure_not_swapped(&key).map(|()| Origin::Written)?,
+                Contents::Log => Origin::Written,
+            },
+        };
+        let is_new_here = origin != Origin::Written || is_synced;
+        if is_new_here {
             // Whatever is recorded for this partition is from an earlier log.
             self.high_watermarks.remove(&self.state, id)?;
             self.journal.invalidate(id)?;
             self.new_logs.mark(&self.state, id)?;
         }
-        let is_known = self.has_record_of(topic, id);
-        let (checkpointed, first_time) = {
-            let mut checkpoints = self.checkpoints.lock();
-            let checkpointed = Checkpointed {
-                recovery_point: checkpoints.recovery_points.get(&key).copied(),
-                log_start_offset: checkpoints.log_starts.get(&key).copied(),
-                high_watermark: checkpoints.high_watermarks.get(&key).copied(),
-                high_watermark_is_durable: !checkpoints.page_logs.contains(&key),
-                durable_floor: None,
-                flushed: checkpoints.flushed.get(&key).copied(),
-                committed: self.high_watermarks.committed_end(id),
-                journaled_end: Offset::ZERO,
-                cleaner: None,
-            };
-            checkpoints.owners.insert(key.clone(), id.topic_id);
-            (checkpointed, checkpoints.opened.insert(key.clone()))
+        let traces = self.traces_of(id);
+        let mut checkpoints = self.checkpoints.lock();
+        checkpoints.owners.insert(key.clone(), id.topic_id);
+        let is_first_open = checkpoints.opened.insert(key.clone());
+        let recorded = Recorded {
+            shutdown: match (is_new_here, self.clean && is_first_open) {
+                (true, _) => Shutdown::Synced,
+                (false, true) => Shutdown::Clean,
+                (false, false) => Shutdown::Crash,
+            },
+            checkpointed: checkpoints.of(&key),
+            traces,
         };
+        drop(checkpoints);
         let open = OpenLog {
             state: Arc::clone(&self.state),
             journal: Arc::clone(&self.journal),
@@ -249,12 +251,8 @@ impl LogDir {
             id,
             dir,
             config,
-            checkpointed,
-            clean: (self.clean && first_time) || created || was_unwritten || is_synced,
-            created,
-            was_unwritten,
-            is_known,
-            verify_from: None,
+            recorded,
+            origin,
             now,
         };
         let (log, recovery) = open.open()?;
@@ -269,21 +267,13 @@ impl LogDir {
     pub(super) fn claim(&self, dir: &Path, key: &Key, id: PartitionId) -> Result<bool, LogError> {
         self.drop_stale_checkpoints(key)?;
         let expected = id.topic_id;
-        let path = dir.join(names::PARTITION_METADATA);
-        if let Some(bytes) = self.read_partition_file(&path)? {
-            let found = meta::decode_partition_metadata(&bytes);
-            if found == Some(expected) {
-                return Ok(false);
-            }
-            return Err(LogError::TopicIdMismatch { expected, found });
-        }
-        if self.holds_data(dir)? {
-            // The directory has records but no topic id, so they may belong to another topic
-            // (guarantee `epoch-fencing`).
-            return Err(LogError::TopicIdMismatch {
-                expected,
-                found: None,
-            });
+        let bytes = self.read_partition_file(&dir.join(names::PARTITION_METADATA))?;
+        let found = SmallFile::decode(bytes, meta::decode_partition_metadata);
+        let has_records = found == SmallFile::Missing && self.holds_data(dir)?;
+        match directory::owner(found, has_records, expected) {
+            Owner::Expected => return Ok(false),
+            Owner::Foreign(found) => return Err(LogError::TopicIdMismatch { expected, found }),
+            Owner::Nobody => {}
         }
         self.write_topic_id(dir, id)?;
         self.commit_topic_id(dir)?;

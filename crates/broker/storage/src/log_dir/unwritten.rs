@@ -2,14 +2,11 @@
 //! `partition.metadata`, and they are opened at their first append
 //! (docs/internals/storage.md#idle-partitions).
 //!
-//! # Invariants
-//! * A log counts as unwritten only if opening it would yield an empty, undamaged log at offset 0.
-//!   A log that lost files is thus detected exactly as if every log were opened (guarantee
-//!   `corruption-detected`).
-//! * The directory and its topic id are durable before the log's first record is.
+//! # Invariant
+//! The directory and its topic id are durable before the log's first record is.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io::{self, IoSlice},
     path::Path,
     sync::{Arc, atomic::AtomicI64},
@@ -17,9 +14,9 @@ use std::{
 
 use arc_swap::ArcSwap;
 
-use ottla_types::{LogGeneration, Offset, PartitionId, PartitionIndex};
+use ottla_types::{LogGeneration, Offset, PartitionId};
 
-use super::{Key, LogDir, SMALL_BYTES_MAX, removals::READDED, reservations::Reservation};
+use super::{LogDir, SMALL_BYTES_MAX, reservations::Reservation};
 use crate::{
     dir_state::check_partition_read,
     error::{DiskError, LogError},
@@ -136,69 +133,6 @@ impl LogDir {
             self.commit_topic_id(dir)?;
         }
         Ok(complete)
-    }
-
-    /// Returns whether the partition's directory holds nothing but its topic id, and no checkpoint
-    /// shows that it had records. Returns false if the directory cannot be read.
-    pub fn is_unwritten(&self, topic: &str, partition: PartitionIndex) -> bool {
-        self.is_bare(topic, partition)
-            && !self
-                .checkpoints
-                .lock()
-                .has_offsets(&(topic.to_owned(), partition))
-    }
-
-    fn is_bare(&self, topic: &str, partition: PartitionIndex) -> bool {
-        let listed = self
-            .state
-            .files
-            .list(&self.partition_path(topic, partition));
-        // Ignore the marker file that a reassignment away and back leaves. Do not ignore the marker
-        // of an undelete, because an undeleted log must have a segment.
-        let is_marker = |name: &str| name == READDED && !self.was_undeleted(topic, partition);
-        let names = listed.iter().flatten().map(|entry| entry.name.as_str());
-        names
-            .filter(|name| !is_marker(name))
-            .eq([names::PARTITION_METADATA])
-    }
-
-    /// Refuses to open a partition directory without segments while another partition's directory
-    /// holds this partition's log. The two directories were swapped, and opening this directory
-    /// would write into the other partition's place (guarantee `corruption-detected`).
-    pub(super) fn ensure_not_swapped(&self, key: &Key) -> Result<(), DiskError> {
-        if !self.is_bare(&key.0, key.1) {
-            return Ok(());
-        }
-        let Some(holder) = self.misplaced.get_or_init(|| self.misplaced()).get(key) else {
-            return Ok(());
-        };
-        let reason = format!("its log is in {holder}: put that directory back");
-        let path = self.partition_path(&key.0, key.1);
-        tracing::error!(dir = %path.display(), "cannot open the partition directory: {reason}");
-        Err(DiskError::Io {
-            operation: "open",
-            path,
-            source: io::Error::other(reason),
-        })
-    }
-
-    /// Finds the logs that are in another partition's directory, with that directory's name.
-    fn misplaced(&self) -> BTreeMap<Key, String> {
-        let list = |path: &Path| self.state.files.list(path).unwrap_or_default();
-        let mut misplaced = BTreeMap::new();
-        for dir in list(self.path()) {
-            if !names::is_inactive_dir(&dir.name)
-                && let Some((topic, partition)) = names::parse_partition_dir(&dir.name)
-                && let files = list(&self.path().join(&dir.name))
-                && let Some((held, _)) = files
-                    .iter()
-                    .find_map(|file| names::parse_log_active_file(&file.name))
-                && held != partition
-            {
-                misplaced.insert((topic.to_owned(), held), dir.name.clone());
-            }
-        }
-        misplaced
     }
 
     /// Returns a reader without records, which all unwritten logs of this directory can share.

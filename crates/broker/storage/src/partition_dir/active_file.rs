@@ -18,7 +18,7 @@ use ottla_types::{Offset, PartitionIndex};
 use crate::dir_state::DirState;
 use crate::error::DiskError;
 use crate::files::names;
-use crate::files::{Access, Entry, is_no_space};
+use crate::files::{Access, is_no_space};
 
 /// The empty file whose name records a partition's index and the base offset of its active segment.
 #[derive(Debug)]
@@ -30,43 +30,11 @@ pub(crate) struct ActiveFile {
 }
 
 impl ActiveFile {
-    /// Finds the file among the `entries` of a partition directory.
-    ///
-    /// # Errors
-    /// Fails if the directory holds another partition's log, or an outdated file cannot be removed.
-    pub(crate) fn find(
-        state: &DirState,
-        dir: &Path,
-        entries: &[Entry],
-        partition: PartitionIndex,
-    ) -> Result<ActiveFile, DiskError> {
-        let names = entries.iter().map(|entry| entry.name.as_str());
-        let mut found: Vec<_> = names.filter_map(names::parse_log_active_file).collect();
-        if let Some((other, _)) = found.iter().find(|(index, _)| *index != partition) {
-            let reason = format!("it holds the log of partition {other}: put that directory back");
-            tracing::error!(dir = %dir.display(), "cannot open the partition directory: {reason}");
-            return Err(DiskError::Io {
-                operation: "open",
-                path: dir.to_owned(),
-                source: io::Error::other(reason),
-            });
-        }
-        found.sort_unstable();
-        let recorded = found.pop().map(|(_, base)| base);
-        let file = ActiveFile {
+    pub(crate) fn new(partition: PartitionIndex, recorded: Option<Option<Offset>>) -> ActiveFile {
+        ActiveFile {
             partition,
             recorded,
-        };
-        // Remove outdated active-segment files, which exist if a backup was copied over the
-        // directory.
-        for (_, outdated) in found {
-            state.remove_file(&file.path(dir, outdated))?;
         }
-        Ok(file)
-    }
-
-    pub(crate) fn exists(&self) -> bool {
-        self.recorded.is_some()
     }
 
     pub(crate) fn base_offset(&self) -> Option<Offset> {

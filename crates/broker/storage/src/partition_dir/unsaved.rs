@@ -26,11 +26,10 @@ pub(crate) struct UnsavedProducers {
 }
 
 impl UnsavedProducers {
-    /// Remembers `name`, a file in the partition directory, if it is the `unsaved-producers` file.
-    pub(crate) fn on_file_found(&mut self, name: &str) {
-        if name.starts_with(PREFIX) {
-            self.name = Some(name.to_owned());
-        }
+    /// Finds the file among the `names` in a partition directory.
+    pub(crate) fn among(names: &[String]) -> UnsavedProducers {
+        let name = names.iter().rfind(|name| name.starts_with(PREFIX)).cloned();
+        UnsavedProducers { name }
     }
 
     /// Returns the producer state of a log whose first batches were deleted without a snapshot.

@@ -3,7 +3,7 @@
 //!
 //! The log's owner commits the swap by renaming the output to `.swap`, and reads the output from
 //! then on. The remaining steps need syncs between them, so the cleaner's thread runs them. After a
-//! crash, recovery runs them instead (`log/recover/swap.rs`).
+//! crash, recovery runs them instead (`start/apply/swap.rs`).
 //!
 //! # Invariants
 //! * No input is removed before the `.swap` name is durable, and that name stays until the removal

@@ -1,45 +1,69 @@
-//! Segment recovery: verifies batches, truncates invalid data and rebuilds indexes.
+//! Opens the segments of a log: verifies the batches that the plan names, truncates invalid data as the
+//! judge says, and rebuilds indexes.
 
 mod check;
 mod continuity;
 mod quarantine;
-mod swap;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_types::Offset;
+use ottla_types::{Offset, WallClockMs};
 
-use super::evidence::{Listing, OpenLog};
+use super::evidence::{Evidence, Scanned};
+use super::judge::{self, Cut, Flaw, Plan};
+use crate::config::LogConfig;
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::names;
 use crate::files::{Access, File, read_full_at, write_bytes_at};
+use crate::partition_dir::PartitionDir;
 use crate::segment::active::{ActiveSegment, FoundSegment};
 use crate::segment::index::{IndexFiles, Indexes, OFFSET_ENTRY, StoredEntries, TIME_ENTRY};
-use crate::segment::list::SegmentList;
+use crate::segment::list::ListedSegment;
 use crate::segment::scan::{SCAN_CHUNK, ScanError};
 use crate::segment::{Segment, SegmentEnd};
 
 pub(crate) use continuity::BadHeader;
-pub(crate) use swap::finish_swap;
 
 /// The segments of a log after recovery, and what recovery found.
 #[derive(Debug)]
 pub(crate) struct Recovered {
     pub(crate) sealed: Vec<Arc<Segment>>,
     pub(crate) active: ActiveSegment,
+    pub(crate) findings: Findings,
+    /// Whether directory entries changed, so that the directory needs an fsync.
+    pub(crate) changed: bool,
+}
+
+/// What the recovery of the segments has met and done.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
     pub(crate) truncated_bytes: u64,
     pub(crate) scanned_bytes: u64,
     pub(crate) indexes_rebuilt: usize,
-    pub(crate) damaged: bool,
+    has_quarantined: bool,
     /// The first invalid batch header that was found in a sealed segment.
     pub(crate) bad_header: Option<BadHeader>,
-    /// Whether directory entries changed, so that the directory needs an fsync.
-    pub(crate) changed: bool,
-    /// Whether the last segment is as a clean shutdown left it. The journal then has nothing of the
-    /// log, because the first append after a start syncs its segment.
-    pub(crate) was_closed: bool,
+}
+
+impl Recovered {
+    pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = &Arc<Segment>> {
+        self.sealed.iter().chain([&self.active.segment])
+    }
+
+    pub(super) fn scanned(&self, evidence: &Evidence) -> Scanned {
+        let first = self.sealed.first().unwrap_or(&self.active.segment);
+        let end = self.active.end();
+        let list = evidence.list.as_ref();
+        let last = list.and_then(|list| list.find(self.active.base_offset(), end.position));
+        Scanned {
+            first_offset: first.base_offset,
+            end_offset: end.offset,
+            has_quarantined: self.findings.has_quarantined,
+            was_closed: last.is_some() && self.findings.truncated_bytes == 0,
+            shows_compaction: false,
+        }
+    }
 }
 
 /// A segment file found on disk during recovery.
@@ -51,166 +75,126 @@ struct Candidate {
     checked: bool,
 }
 
-impl OpenLog {
-    fn path(&self, base_offset: Offset, suffix: &str) -> PathBuf {
-        self.dir.join(names::segment_file(base_offset, suffix))
-    }
-
-    pub(crate) fn remove_segment(&self, base_offset: Offset) -> Result<(), DiskError> {
-        let suffixes = [
-            names::LOG,
-            names::OFFSET_INDEX,
-            names::TIME_INDEX,
-            names::TXN_INDEX,
-        ];
-        let remove = |suffix| self.state.remove_file(&self.path(base_offset, suffix));
-        suffixes.into_iter().try_for_each(remove)
-    }
-
-    fn candidates(&self, listing: &Listing) -> Result<Vec<Candidate>, LogError> {
-        let mut all = Vec::with_capacity(listing.logs.len());
-        for base_offset in listing.logs.iter().copied() {
-            let path = self.path(base_offset, names::LOG);
-            let file = self.state.files.open(&path, Access::ReadWrite);
-            let file = check_partition_read("open", &path, file)?;
-            let size = check_partition_read("stat", &path, file.size())?;
-            all.push(Candidate {
-                base_offset,
-                file,
-                size,
-                checked: false,
-            });
-        }
-        Ok(all)
-    }
-
-    /// Returns the offset below which the checkpoints or the journal show the log to have been durable.
-    pub(crate) fn durable_offset(&self) -> Offset {
-        let point = self.checkpointed.recovery_point.unwrap_or(Offset::ZERO);
-        let high_watermark = self.checkpointed.high_watermark.unwrap_or(Offset::ZERO);
-        let mark = if self.checkpointed.high_watermark_is_durable {
-            point.max(high_watermark)
-        } else {
-            point
-        };
-        let mark = mark.max(self.checkpointed.committed.unwrap_or_default().offset);
-        let mark = mark.min(self.checkpointed.durable_floor.unwrap_or(mark));
-        mark.max(self.checkpointed.journaled_end)
-    }
-
-    /// Converts the result of scanning the segment at `base` to a [`LogError`].
-    fn check_scan<T>(&self, base: Offset, result: Result<T, ScanError>) -> Result<T, LogError> {
-        result.map_err(|error| match error {
-            ScanError::Io(source) => {
-                let path = self.path(base, names::LOG);
-                LogError::Disk(DiskError::Io {
-                    operation: "read",
-                    path,
-                    source,
-                })
-            }
-            ScanError::Bad { .. } => LogError::Corrupt { offset: base },
-        })
-    }
+/// Converts the result of scanning the segment at `base` to a [`LogError`].
+pub(super) fn check_scan<T>(
+    dir: &PartitionDir,
+    base: Offset,
+    result: Result<T, ScanError>,
+) -> Result<T, LogError> {
+    result.map_err(|error| match error {
+        ScanError::Io(source) => LogError::Disk(DiskError::Io {
+            operation: "read",
+            path: dir.segment_path(base, names::LOG),
+            source,
+        }),
+        ScanError::Bad { .. } => LogError::Corrupt { offset: base },
+    })
 }
 
 /// Verifies the segments, truncates the log at the first invalid batch, and opens the rest.
-pub(crate) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Recovered, LogError> {
-    let mut candidates = open.candidates(listing)?;
+pub(super) fn recover(
+    dir: &PartitionDir,
+    evidence: &Evidence,
+    plan: &Plan,
+    config: &LogConfig,
+    now: WallClockMs,
+) -> Result<Recovered, LogError> {
     let mut recovery = SegmentRecovery {
-        open,
-        listed: &listing.listed,
-        truncated_bytes: 0,
-        scanned_bytes: 0,
-        indexes_rebuilt: 0,
-        was_damaged: listing.damaged,
-        unreadable: false,
-        damaged: false,
-        bad_header: None,
+        dir,
+        evidence,
+        plan,
+        config,
+        now,
+        flaw: Flaw::Invalid,
+        findings: Findings::default(),
     };
-    if !open.clean {
+    let mut candidates = recovery.candidates()?;
+    if let Some(from) = plan.verify_from {
         recovery.finish_deletion(&mut candidates)?;
-        recovery.check_from_recovery_point(&mut candidates)?;
+        recovery.check_from(&mut candidates, from)?;
     }
     let Some(last) = candidates.pop() else {
-        let start = open.checkpointed.log_start_offset.unwrap_or(Offset::ZERO);
-        let active = ActiveSegment::create(&open.state, &open.dir, start, open.now)?;
+        let active = dir.create_segment(plan.log_start_offset.unwrap_or_default(), now)?;
         return Ok(recovery.finish(Vec::new(), active, true));
     };
-    let (last, reopened) = match recovery.reopen(&last) {
-        Err(ScanError::Bad { .. }) => {
-            // The last segment has an invalid batch despite a clean shutdown, so recover it anyway.
-            let mut alone = vec![last];
-            recovery.check(&mut alone, 0, 0)?;
-            let last = alone.remove(0);
-            let reopened = recovery.reopen(&last);
-            (last, reopened)
-        }
-        reopened => (last, reopened),
-    };
-    let mut active = open.check_scan(last.base_offset, reopened)?;
-    let closed = listing.listed.find(last.base_offset, last.size);
-    if open.clean && closed.is_some_and(|closed| closed.end != active.end()) {
-        // The last batch's base offset is corrupt.
-        let offset = last.base_offset;
-        return Err(LogError::Corrupt { offset });
-    }
-    active.truncate_index_files()?;
+    let active = recovery.open_active(last)?;
     let mut sealed = Vec::with_capacity(candidates.len());
     for (at, candidate) in candidates.iter().enumerate() {
         let next_base = candidates
             .get(at + 1)
             .map_or(active.base_offset(), |next| next.base_offset);
-        let has_index_files = listing.indexed.contains(&candidate.base_offset);
-        sealed.extend(recovery.open_sealed(candidate, next_base, has_index_files)?);
+        sealed.extend(recovery.open_sealed(candidate, next_base)?);
     }
-    if !open.clean {
-        let path = open.path(last.base_offset, names::LOG);
+    if plan.verify_from.is_some() {
+        let path = dir.segment_path(active.base_offset(), names::LOG);
         // The verified data may exist only in the page cache, so sync it.
-        open.state
-            .check_sync("sync", &path, active.segment.file.sync())?;
+        let synced = active.segment.file.sync();
+        dir.state().check_sync("sync", &path, synced)?;
     }
-    Ok(Recovered {
-        was_closed: closed.is_some() && recovery.truncated_bytes == 0,
-        ..recovery.finish(sealed, active, false)
-    })
+    Ok(recovery.finish(sealed, active, false))
 }
 
 struct SegmentRecovery<'a> {
-    open: &'a OpenLog,
-    listed: &'a SegmentList,
-    truncated_bytes: u64,
-    scanned_bytes: u64,
-    indexes_rebuilt: usize,
-    /// Whether a `.damaged` file already existed, possibly from an interrupted quarantine.
-    was_damaged: bool,
-    /// Whether a read hit a media error, which is corruption rather than a torn write.
-    unreadable: bool,
-    damaged: bool,
-    bad_header: Option<BadHeader>,
+    dir: &'a PartitionDir,
+    evidence: &'a Evidence,
+    plan: &'a Plan,
+    config: &'a LogConfig,
+    now: WallClockMs,
+    /// What has ended the verification, if anything has.
+    flaw: Flaw,
+    findings: Findings,
 }
 
 impl SegmentRecovery<'_> {
     fn finish(self, sealed: Vec<Arc<Segment>>, active: ActiveSegment, changed: bool) -> Recovered {
-        let SegmentRecovery {
-            truncated_bytes,
-            scanned_bytes,
-            indexes_rebuilt,
-            damaged,
-            bad_header,
-            ..
-        } = self;
         Recovered {
             sealed,
             active,
-            truncated_bytes,
-            scanned_bytes,
-            indexes_rebuilt,
-            damaged,
-            bad_header,
+            findings: self.findings,
             changed,
-            was_closed: false,
         }
+    }
+
+    fn candidates(&self) -> Result<Vec<Candidate>, LogError> {
+        let open = |&base_offset: &Offset| {
+            let path = self.dir.segment_path(base_offset, names::LOG);
+            let file = self.dir.state().files.open(&path, Access::ReadWrite);
+            let file = check_partition_read("open", &path, file)?;
+            let size = check_partition_read("stat", &path, file.size())?;
+            Ok(Candidate {
+                base_offset,
+                file,
+                size,
+                checked: false,
+            })
+        };
+        self.evidence.listing.logs.iter().map(open).collect()
+    }
+
+    fn listed(&self, candidate: &Candidate) -> Option<ListedSegment> {
+        let list = self.evidence.list.as_ref()?;
+        list.find(candidate.base_offset, candidate.size)
+    }
+
+    fn open_active(&mut self, last: Candidate) -> Result<ActiveSegment, LogError> {
+        let offset = last.base_offset;
+        let mut alone = vec![last];
+        let mut reopened = self.reopen(&alone[0]);
+        if let Err(ScanError::Bad { .. }) = reopened {
+            // The last segment has an invalid batch despite a clean shutdown, so recover it anyway.
+            self.check(&mut alone, 0, 0)?;
+            reopened = self.reopen(&alone[0]);
+        }
+        let mut active = check_scan(self.dir, offset, reopened)?;
+        let closed = self.listed(&alone[0]);
+        if self.plan.verify_from.is_none()
+            && closed.is_some_and(|closed| closed.end != active.end())
+        {
+            // The last batch's base offset is corrupt.
+            return Err(LogError::Corrupt { offset });
+        }
+        active.truncate_index_files()?;
+        Ok(active)
     }
 
     /// Opens a sealed segment whose successor begins at `next_base`, and rebuilds its indexes if
@@ -219,16 +203,22 @@ impl SegmentRecovery<'_> {
         &mut self,
         candidate: &Candidate,
         next_base: Offset,
-        has_index_files: bool,
     ) -> Result<Option<Arc<Segment>>, LogError> {
-        let open = self.open;
+        let dir = self.dir;
         let base_offset = candidate.base_offset;
+        let listing = &self.evidence.listing;
+        let has_index_files = listing.offset_indexes.contains(&base_offset)
+            && listing.time_indexes.contains(&base_offset)
+            && self
+                .plan
+                .torn_indexes_from
+                .is_none_or(|from| base_offset < from);
         let indexes = || {
-            let files = IndexFiles::new(&*open.state.files, &open.dir, base_offset, "");
+            let files = IndexFiles::new(&*dir.state().files, dir.path(), base_offset, "");
             Indexes::in_files(files)
         };
         let file = Arc::clone(&candidate.file);
-        if let Some(listed) = self.listed.find(base_offset, candidate.size)
+        if let Some(listed) = self.listed(candidate)
             && listed.end.offset == next_base
             && has_index_files
             && !candidate.checked
@@ -243,11 +233,11 @@ impl SegmentRecovery<'_> {
         if tail.end_offset == base_offset {
             // Remove an empty sealed segment, which would block retention. Its offsets then count
             // as missing.
-            open.remove_segment(base_offset)?;
+            dir.remove_segment(base_offset)?;
             return Ok(None);
         }
         if candidate.checked || !has_valid_indexes || tail.end_offset < next_base {
-            self.indexes_rebuilt += 1;
+            self.findings.indexes_rebuilt += 1;
             if let Some(in_memory) = self.rebuild_indexes(candidate)? {
                 return Ok(Some(in_memory));
             }
@@ -260,13 +250,7 @@ impl SegmentRecovery<'_> {
         Ok(Some(Arc::new(segment)))
     }
 
-    fn check_from_recovery_point(&mut self, all: &mut Vec<Candidate>) -> Result<(), LogError> {
-        let point = self
-            .open
-            .checkpointed
-            .recovery_point
-            .unwrap_or(Offset::ZERO);
-        let point = point.min(self.open.verify_from.unwrap_or(point));
+    fn check_from(&mut self, all: &mut Vec<Candidate>, point: Offset) -> Result<(), LogError> {
         // Include a segment that ends exactly at the recovery point. It may have been sealed after
         // the flush, leaving its indexes unsynced.
         let from = all
@@ -282,15 +266,15 @@ impl SegmentRecovery<'_> {
     /// Returns the file position at which to start verifying a segment: the last indexed batch
     /// below the recovery point, or 0 if the index is invalid.
     fn scan_start(&self, candidate: &Candidate, point: Offset) -> Result<u64, LogError> {
-        let open = self.open;
+        let dir = self.dir;
         let base = candidate.base_offset;
-        let mut known = StoredEntries::read(&*open.state.files, &open.dir, base);
+        let mut known = StoredEntries::read(&*dir.state().files, dir.path(), base);
         let below = point.since(base);
         known
             .offsets
             .retain(|entry| i64::from(entry.relative) < below);
         let kept = known.checked_below(&*candidate.file, base, candidate.size);
-        let kept = open.check_scan(base, kept)?;
+        let kept = check_scan(dir, base, kept)?;
         Ok(kept
             .offsets
             .last()
@@ -312,12 +296,12 @@ impl SegmentRecovery<'_> {
             // not a torn write: it is reported as damage, and the segments after it are kept.
             let follows = |end: Offset| {
                 let base = candidate.base_offset;
-                base == end || (end < base && base <= self.open.durable_offset())
+                base == end || (end < base && base <= self.plan.durable_offset)
             };
             if expected.is_some_and(|expected| !follows(expected)) {
                 // The previous segment lost its tail, so this segment is not contiguous with it.
                 let end = expected.unwrap_or(candidate.base_offset);
-                return self.truncate(all, at - 1, all[at - 1].size, end, true);
+                return self.truncate(all, at - 1, all[at - 1].size, end);
             }
             let start = if at == from { position } else { 0 };
             let mut checked = self.check_segment(candidate, start)?;
@@ -325,11 +309,7 @@ impl SegmentRecovery<'_> {
             // after that batch, or if the batch is in the compacted range, where a follower's copy
             // may end anywhere.
             let next_base = all.get(at + 1).map(|next| next.base_offset);
-            let is_compacted = self
-                .open
-                .checkpointed
-                .cleaner
-                .is_none_or(|cleaner| checked.last_base_offset <= cleaner.marks.touched)
+            let is_compacted = checked.last_base_offset <= self.plan.compacted_below
                 && next_base.is_none_or(|next| checked.next_offset < next);
             if next_base != Some(checked.next_offset) && !is_compacted {
                 checked = checked.exclude_unverified_batch();
@@ -337,7 +317,7 @@ impl SegmentRecovery<'_> {
             self.rewrite_in_place(candidate, start, checked.good_bytes)?;
             all[at].checked = true;
             if checked.bad {
-                return self.truncate(all, at, checked.good_bytes, checked.next_offset, true);
+                return self.truncate(all, at, checked.good_bytes, checked.next_offset);
             }
             expected = Some(checked.next_offset);
         }
@@ -350,11 +330,17 @@ impl SegmentRecovery<'_> {
     ///
     /// A topic without fsync may have a lot of unsynced data, so it needs evidence of such a failure.
     fn rewrite_in_place(&self, candidate: &Candidate, from: u64, to: u64) -> Result<(), LogError> {
-        let open = self.open;
-        if !open.checkpointed.high_watermark_is_durable && !open.state.had_failed_sync() {
+        let dir = self.dir;
+        if !self
+            .evidence
+            .recorded
+            .checkpointed
+            .high_watermark_is_durable
+            && !dir.state().had_failed_sync()
+        {
             return Ok(());
         }
-        let path = open.path(candidate.base_offset, names::LOG);
+        let path = dir.segment_path(candidate.base_offset, names::LOG);
         let mut buffer = vec![0; SCAN_CHUNK];
         let mut position = from;
         while position < to {
@@ -366,7 +352,7 @@ impl SegmentRecovery<'_> {
                 return Ok(());
             }
             let written = write_bytes_at(&*candidate.file, &chunk[..read], position);
-            open.state.check_write("write", &path, written)?;
+            dir.state().check_write("write", &path, written)?;
             position += read as u64;
         }
         Ok(())
@@ -379,39 +365,45 @@ impl SegmentRecovery<'_> {
         at: usize,
         good_bytes: u64,
         end: Offset,
-        found_bad: bool,
     ) -> Result<(), LogError> {
-        let open = self.open;
+        let dir = self.dir;
+        let path = dir.path().display();
         let later = all.split_off(at + 1);
         let candidate = &mut all[at];
+        let cut = judge::cut(self.plan, end, self.flaw);
+        assert!(
+            good_bytes <= candidate.size
+                && (cut == Cut::Damaged || end >= self.plan.durable_offset),
+            "{path}: {cut:?} at offset {end}, byte {good_bytes} of {}, of a log that was durable up to {}",
+            candidate.size,
+            self.plan.durable_offset
+        );
         let lost = candidate.size - good_bytes + later.iter().map(|c| c.size).sum::<u64>();
-        self.truncated_bytes += lost;
-        let damaged = found_bad && (self.unreadable || end < open.durable_offset());
-        self.damaged |= damaged;
-        // Also quarantine if a `.damaged` file already exists: an interrupted quarantine has
-        // lowered the recovery floor, so this data may have been durable after all.
-        if damaged || (found_bad && self.was_damaged) {
-            self.quarantine(candidate, good_bytes, &later, names::DAMAGED)?;
-            tracing::error!(
-                dir = %open.dir.display(), offset = %end, bytes = lost,
-                "log is damaged, quarantined the remainder"
-            );
-        } else if lost > 0 && open.checkpointed.recovery_point.is_none() {
-            // Without a recovery point, the truncated data may have been durable, so keep a copy
-            // (guarantee `no-unrequested-deletion`).
-            self.quarantine(candidate, good_bytes, &later, names::CUT)?;
-            tracing::warn!(dir = %open.dir.display(), offset = %end, bytes = lost,
-                "truncated a log without a recovery point, the rest is kept in .cut files");
-        } else if lost > 0 {
-            tracing::info!(dir = %open.dir.display(), offset = %end, bytes = lost, "truncated torn tail");
+        self.findings.truncated_bytes += lost;
+        match cut {
+            Cut::Damaged => {
+                self.findings.has_quarantined = true;
+                self.quarantine(candidate, good_bytes, &later, names::DAMAGED)?;
+                tracing::error!(dir = %path, offset = %end, bytes = lost,
+                    "log is damaged, quarantined the remainder");
+            }
+            Cut::Doubtful | Cut::Torn if lost == 0 => {}
+            Cut::Doubtful => {
+                self.quarantine(candidate, good_bytes, &later, names::CUT)?;
+                tracing::warn!(dir = %path, offset = %end, bytes = lost,
+                    "truncated a log without a recovery point, the rest is kept in .cut files");
+            }
+            Cut::Torn => {
+                tracing::info!(dir = %path, offset = %end, bytes = lost, "truncated torn tail");
+            }
         }
         for candidate in later.iter().rev() {
-            open.remove_segment(candidate.base_offset)?;
+            dir.remove_segment(candidate.base_offset)?;
         }
-        let path = open.path(candidate.base_offset, names::LOG);
-        open.state
+        let path = dir.segment_path(candidate.base_offset, names::LOG);
+        dir.state()
             .check_write("truncate", &path, candidate.file.set_size(good_bytes))?;
-        open.state
+        dir.state()
             .check_sync("sync", &path, candidate.file.sync())?;
         candidate.size = good_bytes;
         Ok(())
@@ -419,44 +411,44 @@ impl SegmentRecovery<'_> {
 
     /// Opens a segment for appending.
     fn reopen(&self, candidate: &Candidate) -> Result<ActiveSegment, ScanError> {
-        let open = self.open;
+        let dir = self.dir;
         let base_offset = candidate.base_offset;
         let file = &candidate.file;
         let size = candidate.size;
-        let mut known = StoredEntries::read(&*open.state.files, &open.dir, base_offset);
+        let mut known = StoredEntries::read(&*dir.state().files, dir.path(), base_offset);
         // A power loss or damage may have removed time index entries, and with them the largest
         // timestamp. A list that was written at the clean shutdown shows whether that is so.
         let indexed_max = known.times.last().map(|entry| entry.timestamp);
-        let listed = self.listed.find(base_offset, size);
-        let is_complete = listed.map_or(open.clean, |listed| {
+        let listed = self.listed(candidate);
+        let is_complete = listed.map_or(self.plan.verify_from.is_none(), |listed| {
             Some(listed.max_timestamp) == indexed_max
         });
         if !is_complete || known.times.is_empty() {
             known = known.limit_to_time_index();
         }
         ActiveSegment::reopen(
-            &open.state,
-            &open.dir,
+            dir.state(),
+            dir.path(),
             FoundSegment {
                 base_offset,
                 file,
                 size,
             },
             &known,
-            open.config.index_interval_bytes,
-            open.now,
+            self.config.index_interval_bytes,
+            self.now,
         )
     }
 
     /// Returns whether a sealed segment's index files have plausible sizes.
     fn has_plausible_index_sizes(&self, candidate: &Candidate) -> Result<bool, LogError> {
-        let open = self.open;
+        let dir = self.dir;
         for (suffix, entry) in [
             (names::OFFSET_INDEX, OFFSET_ENTRY),
             (names::TIME_INDEX, TIME_ENTRY),
         ] {
-            let path = open.path(candidate.base_offset, suffix);
-            let file = open.state.files.open(&path, Access::Read);
+            let path = dir.segment_path(candidate.base_offset, suffix);
+            let file = dir.state().files.open(&path, Access::Read);
             let size = check_partition_read("stat", &path, file.and_then(|file| file.size()))?;
             if size % entry as u64 != 0 {
                 return Ok(false);
@@ -472,9 +464,9 @@ impl SegmentRecovery<'_> {
     /// Rebuilds a segment's index files. On a full disk, returns the segment with in-memory indexes
     /// instead, so that the broker can still serve it (guarantee `full-disk-tolerance`).
     fn rebuild_indexes(&self, candidate: &Candidate) -> Result<Option<Arc<Segment>>, LogError> {
-        let open = self.open;
+        let dir = self.dir;
         let base_offset = candidate.base_offset;
-        let mut active = open.check_scan(base_offset, self.reopen(candidate))?;
+        let mut active = check_scan(dir, base_offset, self.reopen(candidate))?;
         active.truncate_index_files()?;
         let in_memory = Arc::clone(&active.segment);
         active.seal();
@@ -482,10 +474,11 @@ impl SegmentRecovery<'_> {
             Ok(()) => Ok(None),
             Err(error) if error.is_transient() => {
                 for suffix in [names::OFFSET_INDEX, names::TIME_INDEX] {
-                    open.state.remove_file(&open.path(base_offset, suffix))?;
+                    dir.state()
+                        .remove_file(&dir.segment_path(base_offset, suffix))?;
                 }
-                let path = open.path(base_offset, names::LOG);
-                open.state
+                let path = dir.segment_path(base_offset, names::LOG);
+                dir.state()
                     .check_sync("sync", &path, candidate.file.sync())?;
                 Ok(Some(in_memory))
             }

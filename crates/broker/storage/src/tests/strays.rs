@@ -242,7 +242,8 @@ fn after_a_crash_a_removed_log_counts_as_vanished_but_a_recreated_topic_does_not
     rig.checkpoint();
     crate::Files::remove_dir_all(&rig.files, &rig.partition_dir()).unwrap();
     let dir = open(&rig.files.after_kill());
-    assert!(dir.has_vanished(id()) && !dir.has_vanished(new_id()));
+    assert_eq!(dir.judge_missing_log(id()), crate::MissingLog::Vanished);
+    assert_ne!(dir.judge_missing_log(new_id()), crate::MissingLog::Vanished);
 }
 
 #[test]

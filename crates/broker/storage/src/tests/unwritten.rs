@@ -103,7 +103,11 @@ fn a_log_that_had_records_never_counts_as_never_written() {
         let files = rig.files.after_kill();
         open_dir(&files).write_checkpoints(&[]).unwrap();
         let dir = open_dir(&files.after_kill());
-        assert!(!dir.was_never_written(id()) && dir.was_never_written(many()[1].1));
+        assert_ne!(dir.judge_missing_log(id()), crate::MissingLog::NeverWritten);
+        assert_eq!(
+            dir.judge_missing_log(many()[1].1),
+            crate::MissingLog::NeverWritten
+        );
     }
 }
 
@@ -234,5 +238,5 @@ fn a_log_that_became_a_stray_before_its_first_checkpoint_has_not_vanished() {
     let (dir, _) = LogDir::open(&root(), BrokerId(1), files).unwrap();
     dir.dispose(TOPIC, id(), crate::Disposal::KeepAsStray)
         .unwrap();
-    assert!(!dir.has_vanished(id()));
+    assert_ne!(dir.judge_missing_log(id()), crate::MissingLog::Vanished);
 }

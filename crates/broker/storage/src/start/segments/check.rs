@@ -3,10 +3,11 @@
 use ottla_records::BatchHeader;
 use ottla_types::Offset;
 
-use super::{Candidate, SegmentRecovery};
+use super::{Candidate, SegmentRecovery, check_scan};
 use crate::error::LogError;
 use crate::files::is_unreadable;
 use crate::segment::scan::{Corruption, HeaderScan, SCAN_CHUNK, ScanError, check_body};
+use crate::start::judge::Flaw;
 
 /// The valid prefix of a segment.
 pub(super) struct Checked {
@@ -55,20 +56,22 @@ impl SegmentRecovery<'_> {
                 Ok(Some(found)) => found,
                 Ok(None) => return Ok(checked),
                 Err(ScanError::Bad { error, .. }) => {
-                    self.unreadable |= matches!(error, Corruption::Unreadable(_));
+                    if let Corruption::Unreadable(_) = error {
+                        self.flaw = Flaw::Unreadable;
+                    }
                     checked.bad = true;
                     return Ok(checked);
                 }
-                Err(error) => return self.open.check_scan(candidate.base_offset, Err(error)),
+                Err(error) => return check_scan(self.dir, candidate.base_offset, Err(error)),
             };
             let crc_matches = match check_body(file, &found, &mut buffer) {
                 Err(error) if is_unreadable(&error) => {
-                    self.unreadable = true;
+                    self.flaw = Flaw::Unreadable;
                     false
                 }
                 crc_matches => {
                     let crc_matches = crc_matches.map_err(ScanError::Io);
-                    self.open.check_scan(candidate.base_offset, crc_matches)?
+                    check_scan(self.dir, candidate.base_offset, crc_matches)?
                 }
             };
             let header = &found.header;
@@ -85,7 +88,7 @@ impl SegmentRecovery<'_> {
                 checked.bad = true;
                 return Ok(checked);
             }
-            self.scanned_bytes += header.size_bytes() as u64;
+            self.findings.scanned_bytes += header.size_bytes() as u64;
             // When the scan starts mid-segment, the index has already confirmed the first batch's
             // offset.
             let is_first = checked.good_bytes == from && from > 0;

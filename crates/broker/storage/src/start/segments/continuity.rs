@@ -6,7 +6,7 @@
 
 use ottla_types::Offset;
 
-use super::{Candidate, SegmentRecovery};
+use super::{Candidate, SegmentRecovery, check_scan};
 use crate::error::LogError;
 use crate::files::names;
 use crate::files::{Access, read_full_at};
@@ -37,16 +37,16 @@ impl SegmentRecovery<'_> {
     /// last offset gap below the log start offset. Without such a gap, segments below the log start
     /// offset are kept, because they may hold producer state that no snapshot has yet.
     pub(super) fn finish_deletion(&mut self, all: &mut Vec<Candidate>) -> Result<(), LogError> {
-        let start = self.open.checkpointed.log_start_offset;
+        let start = self.plan.log_start_offset;
         let up_to_start = all.partition_point(|segment| Some(segment.base_offset) <= start);
         for next in (1..up_to_start).rev() {
             let (tail, scanned) = scan_from(&all[next - 1], 0);
             if let Err(error @ ScanError::Io(_)) = scanned {
-                return self.open.check_scan(all[next - 1].base_offset, Err(error));
+                return check_scan(self.dir, all[next - 1].base_offset, Err(error));
             }
             if tail.end_offset < all[next].base_offset {
                 for deleted in all.drain(..next) {
-                    self.open.remove_segment(deleted.base_offset)?;
+                    self.dir.remove_segment(deleted.base_offset)?;
                 }
                 break;
             }
@@ -73,8 +73,8 @@ impl SegmentRecovery<'_> {
         // missing.
         let (mut tail, scanned) = scan_from(candidate, 0);
         if let Err(ScanError::Bad { position, error }) = scanned {
-            if Some(next_base) > self.open.checkpointed.log_start_offset {
-                self.bad_header.get_or_insert(BadHeader {
+            if Some(next_base) > self.plan.log_start_offset {
+                self.findings.bad_header.get_or_insert(BadHeader {
                     segment,
                     offset: tail.end_offset.min(Offset::saturating(next_base.get() - 1)),
                     position,
@@ -88,7 +88,7 @@ impl SegmentRecovery<'_> {
                 max_timestamp: i64::MIN,
             });
         }
-        self.open.check_scan(segment, scanned)?;
+        check_scan(self.dir, segment, scanned)?;
         tail.end_offset = tail.end_offset.min(next_base);
         Ok(tail)
     }
@@ -101,8 +101,8 @@ impl SegmentRecovery<'_> {
     }
 
     fn last_entry<const N: usize>(&self, candidate: &Candidate, suffix: &str) -> Option<[u8; N]> {
-        let path = self.open.path(candidate.base_offset, suffix);
-        let index = self.open.state.files.open(&path, Access::Read).ok()?;
+        let path = self.dir.segment_path(candidate.base_offset, suffix);
+        let index = self.dir.state().files.open(&path, Access::Read).ok()?;
         let last = index.size().ok()?.checked_sub(N as u64)?;
         let mut entry = [0; N];
         read_full_at(&*index, &mut entry, last).ok()?;

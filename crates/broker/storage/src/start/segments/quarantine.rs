@@ -19,15 +19,15 @@ impl SegmentRecovery<'_> {
         later: &[Candidate],
         suffix: &str,
     ) -> Result<(), LogError> {
-        let open = self.open;
+        let dir = self.dir;
         for candidate in later.iter().rev() {
-            let from = open.path(candidate.base_offset, names::LOG);
-            let target = quarantine_path(&open.state, &open.dir, candidate.base_offset, suffix)?;
-            let renamed = open.state.files.rename(&from, &target);
-            open.state.check_write("rename", &from, renamed)?;
+            let from = dir.segment_path(candidate.base_offset, names::LOG);
+            let target = quarantine_path(dir.state(), dir.path(), candidate.base_offset, suffix)?;
+            let renamed = dir.state().files.rename(&from, &target);
+            dir.state().check_write("rename", &from, renamed)?;
         }
         self.quarantine_tail(candidate, good_bytes, suffix)?;
-        Ok(open.state.sync_dir(&open.dir)?)
+        Ok(dir.sync()?)
     }
 
     /// Copies the segment's data after `good_bytes` to a quarantine file, zeroing unreadable pages.
@@ -37,10 +37,10 @@ impl SegmentRecovery<'_> {
         good_bytes: u64,
         suffix: &str,
     ) -> Result<(), LogError> {
-        let open = self.open;
-        let path = quarantine_path(&open.state, &open.dir, candidate.base_offset, suffix)?;
-        let copy = open.state.files.open(&path, Access::Replace);
-        let copy = open.state.check_read("create", &path, copy)?;
+        let dir = self.dir;
+        let path = quarantine_path(dir.state(), dir.path(), candidate.base_offset, suffix)?;
+        let copy = dir.state().files.open(&path, Access::Replace);
+        let copy = dir.state().check_read("create", &path, copy)?;
         let mut buffer = vec![0; SCAN_CHUNK];
         let mut position = good_bytes;
         while position < candidate.size {
@@ -55,10 +55,10 @@ impl SegmentRecovery<'_> {
                 // On a full disk, accept a partial copy: the file's existence still marks the
                 // damage.
                 Err(error) if is_no_space(&error) => break,
-                result => open.state.check_write("write", &path, result)?,
+                result => dir.state().check_write("write", &path, result)?,
             }
             position += read as u64;
         }
-        Ok(open.state.check_sync("sync", &path, copy.sync())?)
+        Ok(dir.state().check_sync("sync", &path, copy.sync())?)
     }
 }

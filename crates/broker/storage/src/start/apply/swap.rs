@@ -8,30 +8,32 @@ use crate::dir_state::check_partition_read;
 use crate::error::LogError;
 use crate::files::Access;
 use crate::files::names;
+use crate::partition_dir::PartitionDir;
 use crate::segment::scan::{HeaderScan, SCAN_CHUNK};
-use crate::start::evidence::OpenLog;
+use crate::start::segments::check_scan;
 
 /// Deletes the segments that a `.swap` segment covers, and renames it into their place.
-pub(crate) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), LogError> {
+pub(super) fn finish_swap(dir: &PartitionDir, base: Offset) -> Result<(), LogError> {
+    let state = dir.state();
     let swap = |suffix| {
-        open.dir.join(format!(
+        dir.join(format!(
             "{}{}",
             names::segment_file(base, suffix),
             names::SWAP
         ))
     };
     let path = swap(names::LOG);
-    let file = check_partition_read("open", &path, open.state.files.open(&path, Access::Read))?;
+    let file = check_partition_read("open", &path, state.files.open(&path, Access::Read))?;
     let size = check_partition_read("stat", &path, file.size())?;
     let mut scan = HeaderScan::new(&*file, 0, size, SCAN_CHUNK);
     let mut end = base;
-    while let Some(found) = open.check_scan(base, scan.next())? {
+    while let Some(found) = check_scan(dir, base, scan.next())? {
         end = found.header.next_offset();
     }
     // Sync the directory between the steps, so that a power loss cannot reorder them (see
     // `segment/swap.rs`).
-    open.state.sync_dir(&open.dir)?;
-    let entries = check_partition_read("list", &open.dir, open.state.files.list(&open.dir))?;
+    dir.sync()?;
+    let entries = check_partition_read("list", dir.path(), state.files.list(dir.path()))?;
     for entry in entries {
         let covered = names::parse_segment_file(&entry.name).is_some_and(|(other, suffix)| {
             let of_segment = [
@@ -44,20 +46,20 @@ pub(crate) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), LogError> 
             of_segment && (other == base || (other > base && other < end))
         });
         if covered {
-            open.state.remove_file(&open.dir.join(&entry.name))?;
+            state.remove_file(&dir.join(&entry.name))?;
         }
     }
-    open.state.sync_dir(&open.dir)?;
+    dir.sync()?;
     for suffix in [
         names::OFFSET_INDEX,
         names::TIME_INDEX,
         names::TXN_INDEX,
         names::LOG,
     ] {
-        let to = open.path(base, suffix);
-        match open.state.files.rename(&swap(suffix), &to) {
+        let to = dir.segment_path(base, suffix);
+        match state.files.rename(&swap(suffix), &to) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            result => open.state.check_write("rename", &to, result)?,
+            result => state.check_write("rename", &to, result)?,
         }
     }
     Ok(())
