@@ -221,7 +221,14 @@ impl CleanPass {
             // This pass will raise `touched`, after which nothing would show that marks were lost.
             let marks = self.target.shared.cleaner.load().marks;
             if marks.are_contradicted_by(Some(previous_end), &header) {
-                self.if_current(|| self.target.shared.assume_cleaner_marks())?;
+                let CleanTarget {
+                    shared,
+                    derived,
+                    generation,
+                    ..
+                } = &self.target;
+                let assumed = derived.assume_marks(shared, Some(*generation));
+                assumed.ok_or(CleanError::Interrupted)??;
             }
             self.filter
                 .map(&header, batch)
@@ -408,7 +415,14 @@ impl CleanPass {
         &self,
         change: impl FnOnce(&mut CleanerCheckpoint),
     ) -> Result<(), CleanError> {
-        self.if_current(|| self.target.shared.update_cleaner_checkpoint(change))
+        let CleanTarget {
+            shared,
+            derived,
+            generation,
+            ..
+        } = &self.target;
+        let updated = derived.update_marks(shared, Some(*generation), change);
+        Ok(updated.ok_or(CleanError::Interrupted)??)
     }
 
     fn if_current<T>(

@@ -57,6 +57,35 @@ impl CleanerMarks {
         follows_gap || (batch.lacks_records() && first >= self.touched)
     }
 
+    /// Returns whether these marks admit a removal that `other` denies.
+    pub(crate) fn exceed(self, other: CleanerMarks) -> bool {
+        self.purged > other.purged || self.touched > other.touched
+    }
+
+    /// Returns the lower of each pair of marks.
+    pub(crate) fn min(self, other: CleanerMarks) -> CleanerMarks {
+        CleanerMarks {
+            purged: self.purged.min(other.purged),
+            clean: self.clean.min(other.clean),
+            touched: self.touched.min(other.touched),
+        }
+    }
+
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
+        for mark in [self.purged, self.clean, self.touched] {
+            out.put_i64(mark.get());
+        }
+    }
+
+    pub(crate) fn take(bytes: &mut &[u8]) -> Option<CleanerMarks> {
+        let mut offset = || Offset::new(bytes.try_get_i64().ok()?);
+        Some(CleanerMarks {
+            purged: offset()?,
+            clean: offset()?,
+            touched: offset()?,
+        })
+    }
+
     fn is_assumed(self) -> bool {
         self.purged > self.clean
     }
@@ -137,9 +166,7 @@ impl CleanerCheckpoint {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(BODY_BYTES);
-        for mark in [self.marks.purged, self.marks.clean, self.marks.touched] {
-            out.put_i64(mark.get());
-        }
+        self.marks.put(&mut out);
         out.put_i64(self.next_horizon.map_or(i64::MAX, |time| time.0));
         CLEANER_MARKS.seal(&out)
     }
@@ -153,12 +180,7 @@ impl CleanerCheckpoint {
         if body.len() != BODY_BYTES {
             return Err(FormatError::Corrupt);
         }
-        let mut offset = || Offset::new(body.get_i64()).ok_or(FormatError::Corrupt);
-        let marks = CleanerMarks {
-            purged: offset()?,
-            clean: offset()?,
-            touched: offset()?,
-        };
+        let marks = CleanerMarks::take(&mut body).ok_or(FormatError::Corrupt)?;
         let next_horizon = Some(WallClockMs(body.get_i64())).filter(|time| time.0 != i64::MAX);
         Ok(CleanerCheckpoint {
             marks,

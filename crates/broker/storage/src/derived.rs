@@ -1,5 +1,5 @@
 //! Thread-safe writing of the files derived from a log: the leader epoch checkpoint, the
-//! producer snapshots and the transaction indexes.
+//! producer snapshots, the transaction indexes, the segment list and the compaction marks.
 //!
 //! # Invariants
 //! * An older epoch checkpoint never replaces a newer one, regardless of thread scheduling.
@@ -8,16 +8,11 @@
 //! * The epoch checkpoint is written before a snapshot, because recovery only discovers epochs in
 //!   the batches after the snapshot.
 
+mod marks;
 pub(crate) mod producer_snapshot;
 pub(crate) mod txn_index;
 
-use std::{
-    path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{path::PathBuf, sync::Arc};
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -32,7 +27,7 @@ use crate::{
     reader::Shared,
     segment::{
         Segment,
-        list::{ListedSegment, SegmentList},
+        list::{ListedMarks, ListedSegment, SegmentList},
         swap::PendingSwap,
     },
 };
@@ -59,6 +54,8 @@ struct Written {
     epochs_version: u64,
     /// The size of the segments that were sealed since the segment list was last due.
     unlisted_bytes: u64,
+    /// What the segment list says of the compaction marks, or `None` if there is no list.
+    listed_marks: Option<ListedMarks>,
     log_deleted: bool,
     txn_indexes: TxnIndexFiles,
 }
@@ -69,8 +66,6 @@ pub(crate) struct DerivedFiles {
     dir: PathBuf,
     state: Arc<DirState>,
     written: Mutex<Written>,
-    /// Outside of `written`, so that a shard can read it while a flush holds that lock.
-    has_segment_list: AtomicBool,
     pub(crate) swap: PendingSwap,
 }
 
@@ -79,6 +74,7 @@ impl DerivedFiles {
         dir: PathBuf,
         state: Arc<DirState>,
         generation: LogGeneration,
+        list: Option<&SegmentList>,
     ) -> DerivedFiles {
         DerivedFiles {
             dir,
@@ -87,10 +83,10 @@ impl DerivedFiles {
                 generation,
                 epochs_version: 0,
                 unlisted_bytes: 0,
+                listed_marks: list.map(|list| list.marks),
                 log_deleted: false,
                 txn_indexes: TxnIndexFiles::default(),
             }),
-            has_segment_list: AtomicBool::new(false),
             swap: PendingSwap::default(),
         }
     }
@@ -121,9 +117,16 @@ impl DerivedFiles {
         generation: Option<LogGeneration>,
         action: impl FnOnce() -> T,
     ) -> Option<T> {
+        self.lock_if_current(generation).map(|_locked| action())
+    }
+
+    fn lock_if_current(
+        &self,
+        generation: Option<LogGeneration>,
+    ) -> Option<MutexGuard<'_, Written>> {
         let written = self.written.lock();
         (!written.log_deleted && generation.is_none_or(|wanted| wanted == written.generation))
-            .then(action)
+            .then_some(written)
     }
 
     /// Sets the version number of the leader epoch checkpoint that is already on disk.
@@ -148,14 +151,6 @@ impl DerivedFiles {
         Ok(is_due)
     }
 
-    pub(crate) fn set_has_segment_list(&self, has_list: bool) {
-        self.has_segment_list.store(has_list, Ordering::Relaxed);
-    }
-
-    pub(crate) fn lacks_segment_list(&self) -> bool {
-        !self.has_segment_list.load(Ordering::Relaxed)
-    }
-
     /// Counts newly `sealed` segments of a log with `segment_count` segments, and returns whether its
     /// segment list is due. The list grows with the log, so writing it for each tiny segment would
     /// write far more than the records (guarantee `tenant-fairness`).
@@ -171,7 +166,7 @@ impl DerivedFiles {
         if is_due {
             written.unlisted_bytes = 0;
         }
-        is_due
+        is_due || written.listed_marks.is_none()
     }
 
     /// Writes the segment list, unless the log was truncated since `generation`. The leader epoch
@@ -187,43 +182,44 @@ impl DerivedFiles {
     ) -> Result<(), DiskError> {
         let segments = segments.collect();
         // The compaction marks change under the same lock.
-        let write = || {
-            self.replace_segment_list(&SegmentList {
-                epochs_crc: crc32c::crc32c(&epochs.text),
-                epochs_end: end,
-                has_cleaner_marks: log.has_cleaner_marks(),
-                segments,
-            })
+        let Some(mut written) = self.lock_if_current(Some(generation)) else {
+            return Ok(());
         };
-        self.while_current(Some(generation), write)
-            .unwrap_or(Ok(()))
+        let list = SegmentList {
+            epochs_crc: crc32c::crc32c(&epochs.text),
+            epochs_end: end,
+            marks: ListedMarks::new(log.cleaner.load().marks, self.state.level()),
+            segments,
+        };
+        self.replace_segment_list(&mut written, &list)
     }
 
-    /// Removes all entries from the segment list. It still says whether the log has compaction
-    /// marks. The caller syncs the directory.
+    /// Removes all entries from the segment list. It still repeats the compaction marks. The caller syncs
+    /// the directory.
     pub(crate) fn clear_segment_list(&self, log: &Shared) -> Result<(), DiskError> {
-        log.are_marks_listed.store(false, Ordering::Relaxed);
+        let mut written = self.written.lock();
         self.state
             .remove_file(&self.dir.join(names::SEGMENT_LIST))?;
-        self.set_has_segment_list(false);
-        if !self.lacks_segment_list() {
-            return Ok(());
-        }
+        written.listed_marks = None;
         let empty = SegmentList {
-            has_cleaner_marks: log.has_cleaner_marks(),
+            marks: ListedMarks::new(log.cleaner.load().marks, self.state.level()),
             ..SegmentList::default()
         };
-        match self.replace_segment_list(&empty) {
+        match self.replace_segment_list(&mut written, &empty) {
             // A truncation must work on a full disk. A later flush writes the list.
             Err(error) if !error.is_transient() => Err(error),
             Ok(()) | Err(_) => Ok(()),
         }
     }
 
-    fn replace_segment_list(&self, list: &SegmentList) -> Result<(), DiskError> {
+    fn replace_segment_list(
+        &self,
+        written: &mut Written,
+        list: &SegmentList,
+    ) -> Result<(), DiskError> {
         let path = self.dir.join(names::SEGMENT_LIST);
         self.state.replace_file(&path, &list.encode())?;
-        self.set_has_segment_list(true);
+        written.listed_marks = Some(list.marks);
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicI64, Ordering},
+        atomic::{AtomicI64, Ordering},
     },
 };
 
@@ -72,7 +72,7 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    fn log_end_offset(&self) -> Offset {
+    pub(crate) fn log_end_offset(&self) -> Offset {
         self.segments
             .last()
             .map_or(Offset::ZERO, |segment| segment.end().offset)
@@ -107,8 +107,6 @@ pub(crate) struct Shared {
     pub(crate) damage: Arc<ArcSwapOption<Damage>>,
     /// The durable contents of the `cleaner-marks` file.
     pub(crate) cleaner: ArcSwap<CleanerCheckpoint>,
-    /// Whether the segment list on disk is known to say that `cleaner-marks` exists.
-    pub(crate) are_marks_listed: AtomicBool,
     pub(crate) aborted: AbortedIndex,
     /// The leader epochs, with which reads compare the batches. No CRC covers a batch's epoch.
     pub(crate) epochs: Arc<ArcSwap<EpochCache>>,

@@ -14,7 +14,7 @@
 //! | `log-start-*` | the checkpoint gives the log start offset, and without that it is 0 |
 //! | `log-active-*` | harmless: it only reveals a missing last segment, and swapped directories |
 //! | `recovery-floor` | the checkpoints count in full, so a log that was just truncated is damaged |
-//! | `cleaner-marks` | if the log was compacted, tombstones count as removed up to the log end |
+//! | `cleaner-marks` | if the log was compacted, tombstones count as removed up to the log end, as for a stale file |
 //! | `ottla-segments` | segment ends and epochs are read from the batches, and so is compaction if there are no marks |
 //! | `*.damaged` | that damage is forgotten, unless other evidence still shows it |
 //! | all but `partition.metadata` | unwritten, or damaged if a checkpoint shows records |

@@ -47,6 +47,7 @@ pub const RECOVERY_FLOOR: Format = Format::new(b"FLOR", Level::V1);
 pub const REGISTRATION: Format = Format::new(b"REGN", Level::V1);
 pub const SEEN_HISTORY: Format = Format::new(b"HIST", Level::V5);
 pub const SEGMENT_LIST: Format = Format::new(b"SEGS", Level::V4);
+pub const SEGMENT_LIST_V5: Format = Format::new(b"SEGS", Level::V5);
 pub const STORE_SEQUENCE: Format = Format::new(b"SEQN", Level::V1);
 pub const STRAY: Format = Format::new(b"STRY", Level::V1);
 pub const TRANSACTION_CHECKPOINT: Format = Format::new(b"TXNC", Level::V1);

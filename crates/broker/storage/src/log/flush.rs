@@ -176,10 +176,7 @@ impl FlushJob {
         }
         let segments = log.snapshot.load_full();
         let count = segments.segments.len();
-        if self.derived.is_segment_list_due(&self.sealed, count)
-            || has_new_epochs
-            || self.derived.lacks_segment_list()
-        {
+        if self.derived.is_segment_list_due(&self.sealed, count) || has_new_epochs {
             // The log may have rolled again since the job was created.
             let synced = segments.segments.iter();
             let synced = synced.take_while(|segment| segment.base_offset < self.sealed_end);

@@ -80,8 +80,9 @@ impl<'a> MarksFile<'a> {
         if !read.any(|(header, _)| marks.are_contradicted_by(None, &header)) {
             return Ok(());
         }
-        let assume = || self.shared.assume_cleaner_marks();
-        self.derived.while_current(None, assume).unwrap_or(Ok(()))
+        self.derived
+            .assume_marks(self.shared, None)
+            .unwrap_or(Ok(()))
     }
 
     #[inline]
@@ -90,7 +91,8 @@ impl<'a> MarksFile<'a> {
     }
 
     fn update(self, change: impl FnOnce(&mut CleanerCheckpoint)) -> Result<(), DiskError> {
-        let update = || self.shared.update_cleaner_checkpoint(change);
-        self.derived.while_current(None, update).unwrap_or(Ok(()))
+        self.derived
+            .update_marks(self.shared, None, change)
+            .unwrap_or(Ok(()))
     }
 }

@@ -191,9 +191,13 @@ impl OpenLog {
     ) -> Log {
         let listing = &evidence.listing;
         let generation = self.state.new_generation();
-        let derived = DerivedFiles::new(self.dir.clone(), Arc::clone(&self.state), generation);
+        let derived = DerivedFiles::new(
+            self.dir.clone(),
+            Arc::clone(&self.state),
+            generation,
+            evidence.list.as_ref(),
+        );
         derived.set_epochs_version(LeaderEpochs::OPENED_VERSION);
-        derived.set_has_segment_list(evidence.list.is_some());
         for base_offset in &listing.txn_indexes {
             derived.txn_indexes().insert(*base_offset);
         }
@@ -248,7 +252,6 @@ impl OpenLog {
         let start = verdict.log_start_offset;
         let segments = segments.all().cloned().collect();
         Shared {
-            are_marks_listed: false.into(),
             cleaner: ArcSwap::from_pointee(verdict.marks.checkpoint()),
             snapshot: ArcSwap::from_pointee(Snapshot::new(generation, segments, start)),
             log_start_offset: AtomicI64::new(start.get()),

@@ -153,7 +153,6 @@ impl LogDir {
             dir: self.path().to_owned(),
             damage: Arc::default(),
             origin: None,
-            are_marks_listed: false.into(),
             cleaner: ArcSwap::default(),
             aborted: Default::default(),
             epochs: Arc::default(),

@@ -28,7 +28,6 @@ impl LogReader {
             state: Arc::clone(&live.state),
             dir: live.dir.clone(),
             damage: Arc::clone(&live.damage),
-            are_marks_listed: false.into(),
             aborted: AbortedIndex::default(),
             epochs: Arc::clone(&live.epochs),
             origin: Some(self.clone()),

@@ -133,7 +133,18 @@ pub(super) fn record_losses(
     }
     if let Marks::Assumed { .. } = verdict.marks {
         tracing::error!(dir = %dir.path().display(),
-            "cleaner-marks is damaged or missing, the whole log counts as dirty");
+            "cleaner-marks is damaged, missing or stale, the whole log counts as dirty");
+        let path = dir.join(names::CLEANER_MARKS);
+        let stored = match state.replace_file(&path, &verdict.marks.checkpoint().encode()) {
+            // The next start must not trust a stale file.
+            Err(error) if error.is_transient() => state.remove_file(&path),
+            written => written,
+        };
+        match stored {
+            Err(error) if !error.is_transient() => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+        dir.sync()?;
     }
     Ok(())
 }

@@ -114,6 +114,10 @@ pub(crate) struct Scanned {
     pub(crate) has_quarantined: bool,
     /// Whether the last segment is as a clean shutdown has listed it.
     pub(crate) was_closed: bool,
+    /// Whether `ottla-segments` lacks the last segment, or has another size for any.
+    pub(crate) differs_from_list: bool,
+    /// Whether a sealed segment has an invalid header, or does not end where the next begins.
+    pub(crate) has_broken_segment: bool,
     /// The result of [`shows_compaction`], if the judge has asked for it.
     pub(crate) shows_compaction: bool,
 }

@@ -9,7 +9,7 @@ pub(crate) mod marks;
 
 use ottla_types::Offset;
 
-use self::marks::Marks;
+use self::marks::{ListAge, Marks};
 use super::evidence::{Evidence, Listing, Recorded, Scanned, Shutdown};
 use crate::cleaner_marks::CleanerMarks;
 use crate::epoch_cache::EpochEnd;
@@ -237,7 +237,16 @@ pub(super) fn verdict(evidence: &Evidence, plan: &Plan, scanned: &Scanned) -> Ve
     let checkpointed = recorded.checkpointed.high_watermark;
     let high_watermark = checkpointed.max(committed.map(|end| end.offset));
     let high_watermark = high_watermark.unwrap_or(start);
-    let marks = marks::judge(evidence, scanned, end);
+    let has_record = directory::has_record(&recorded.checkpointed, &recorded.traces);
+    let was_closed_here =
+        recorded.shutdown == Shutdown::Clean && plan.verify_from.is_none() && has_record;
+    // Damage changes the size of a segment too, and is no reason to doubt the marks.
+    let list_age = match (was_closed_here, condition, scanned.has_broken_segment) {
+        (true, Condition::Whole, false) if scanned.differs_from_list => ListAge::Stale,
+        (true, _, _) => ListAge::Final,
+        (false, _, _) => ListAge::Unknown,
+    };
+    let marks = marks::judge(evidence, list_age, scanned.shows_compaction, end);
     Verdict {
         condition,
         log_start_offset: start,
@@ -248,7 +257,7 @@ pub(super) fn verdict(evidence: &Evidence, plan: &Plan, scanned: &Scanned) -> Ve
             || plan.recovery_point > Some(end),
         committed_before_damage,
         // A log uses the journal only once its first batches after a start are synced in their segment.
-        may_need_other_journal: !directory::has_record(&recorded.checkpointed, &recorded.traces)
+        may_need_other_journal: !has_record
             && evidence.journaled.end_offset.is_none()
             && !scanned.was_closed
             && scanned.end_offset > Offset::ZERO,
@@ -258,13 +267,12 @@ pub(super) fn verdict(evidence: &Evidence, plan: &Plan, scanned: &Scanned) -> Ve
 }
 
 fn is_list_outdated(evidence: &Evidence, marks: CleanerMarks, end: Offset) -> bool {
-    let has_marks = marks.touched > Offset::ZERO;
     match &evidence.list {
         // It describes records that are gone, and whose offsets may be written again.
         Some(list) if list.epochs_end > end => true,
-        Some(list) => has_marks && !list.has_cleaner_marks,
+        Some(list) => !list.marks.describes(marks),
         // A list saves the next start from reading the log, which without a snapshot it does anyway.
-        None => has_marks || !evidence.listing.snapshots.is_empty(),
+        None => marks.touched > Offset::ZERO || !evidence.listing.snapshots.is_empty(),
     }
 }
 

@@ -56,7 +56,15 @@ impl Recovered {
         let end = self.active.end();
         let list = evidence.list.as_ref();
         let last = list.and_then(|list| list.find(self.active.base_offset(), end.position));
+        let is_resized = |segment: &Arc<Segment>| {
+            let listed = list.and_then(|list| list.segments.get(&segment.base_offset));
+            listed.is_some_and(|listed| listed.end.position != segment.end().position)
+        };
+        let mut neighbours = self.all().zip(self.all().skip(1));
         Scanned {
+            differs_from_list: last.is_none() || self.sealed.iter().any(is_resized),
+            has_broken_segment: self.findings.bad_header.is_some()
+                || neighbours.any(|(segment, next)| segment.end().offset != next.base_offset),
             first_offset: first.base_offset,
             end_offset: end.offset,
             has_quarantined: self.findings.has_quarantined,

@@ -15,6 +15,7 @@ mod faults;
 mod moves;
 mod replicas;
 mod rules;
+mod start;
 mod transaction_model;
 mod transactions;
 

@@ -1,12 +1,14 @@
 //! Runs the judge on every combination of missing, stale and corrupt files of one log, and compares its
 //! answers with what really happened to that log.
 
-use ottla_types::{PartitionIndex, TopicId};
+use ottla_types::{Level, PartitionIndex, TopicId};
 use uuid::Uuid;
 
 use super::directory::{self, Contents, Elsewhere, MissingLog, Owner};
 use super::*;
+use crate::cleaner_marks::CleanerCheckpoint;
 use crate::files::SmallFile;
+use crate::segment::list::{ListedMarks, SegmentList};
 use crate::start::evidence::{Checkpointed, Journaled, Traces};
 
 /// The log began at 0, and retention has raised its start to this offset.
@@ -279,6 +281,145 @@ fn a_missing_first_segment_moves_the_log_start_only_of_a_log_without_any_record_
             is_foreign || verdict.log_start_offset <= offset(START),
             "{evidence:?}"
         );
+    }
+}
+
+/// The states through which the marks of a log pass: `purged`, and `clean` as well as `touched`.
+const COMPACTIONS: [(i64, i64); 4] = [(0, 0), (0, EARLIER), (START, EARLIER), (START, END)];
+
+fn marks_after(steps: usize) -> CleanerMarks {
+    let (purged, clean) = COMPACTIONS[steps];
+    CleanerMarks {
+        purged: offset(purged),
+        clean: offset(clean),
+        touched: offset(clean),
+    }
+}
+
+/// A log that has gone through `steps` of [`COMPACTIONS`], and the step that each of its files is from.
+#[derive(Clone, Copy, Debug)]
+struct Compacted {
+    steps: usize,
+    file: SmallFile<usize>,
+    list: Option<usize>,
+    level: Level,
+    shutdown: Shutdown,
+}
+
+impl Compacted {
+    fn all() -> impl Iterator<Item = Compacted> {
+        let all = (0..COMPACTIONS.len()).flat_map(|steps| {
+            let files = (1..=steps).map(SmallFile::Intact);
+            let files = files.chain([SmallFile::Missing, SmallFile::Corrupt]);
+            files.flat_map(move |file| {
+                (0..=steps)
+                    .map(Some)
+                    .chain([None])
+                    .map(move |list| Compacted {
+                        steps,
+                        file,
+                        list,
+                        level: Level::V4,
+                        shutdown: Shutdown::Crash,
+                    })
+            })
+        });
+        let all = vary(all, [Level::V4, Level::V5], |log, level| log.level = level);
+        vary(all, SHUTDOWNS, |log, shutdown| log.shutdown = shutdown)
+    }
+
+    fn evidence(self) -> Evidence {
+        let mut evidence = Evidence::default();
+        evidence.recorded.shutdown = self.shutdown;
+        evidence.recorded.traces.is_listed = true;
+        evidence.marks = match self.file {
+            SmallFile::Missing => SmallFile::Missing,
+            SmallFile::Corrupt => SmallFile::Corrupt,
+            SmallFile::Intact(step) => SmallFile::Intact(CleanerCheckpoint {
+                marks: marks_after(step),
+                next_horizon: None,
+            }),
+        };
+        evidence.list = self.list.map(|step| SegmentList {
+            marks: ListedMarks::new(marks_after(step), self.level),
+            ..SegmentList::default()
+        });
+        evidence
+    }
+
+    /// Judges the log as a start does, and also returns whether that has read the batches.
+    fn judge(self) -> (Verdict, bool) {
+        let evidence = self.evidence();
+        let plan = plan(&evidence);
+        let mut scanned = Scanned {
+            end_offset: offset(END),
+            differs_from_list: self.list != Some(self.steps),
+            ..Scanned::default()
+        };
+        let has_read = needs_batches(&evidence, &plan, &scanned);
+        scanned.shows_compaction = has_read && self.steps > 0;
+        (verdict(&evidence, &plan, &scanned), has_read)
+    }
+
+    /// Returns whether an earlier state of the log, without any stale file, leaves the same evidence.
+    fn looks_like_an_earlier_log(self) -> bool {
+        let step = match self.file {
+            SmallFile::Intact(step) => step,
+            SmallFile::Missing if self.list.is_some() => 0,
+            // The batches, or the file's corruption, tell the two apart.
+            SmallFile::Missing | SmallFile::Corrupt => return false,
+        };
+        let says = |step| ListedMarks::new(marks_after(step), self.level);
+        match self.list {
+            None => true,
+            Some(list) if self.shutdown == Shutdown::Clean => {
+                list == self.steps && says(list) == says(step)
+            }
+            Some(list) => (0..=step).any(|earlier| says(earlier) == says(list)),
+        }
+    }
+}
+
+#[test]
+fn the_marks_admit_every_removal_that_any_evidence_shows() {
+    for log in Compacted::all().filter(|log| !log.looks_like_an_earlier_log()) {
+        let (verdict, _) = log.judge();
+        let marks = verdict.marks.checkpoint().marks;
+        let real = marks_after(log.steps);
+        assert!(
+            !real.exceed(marks) && marks.clean <= real.clean,
+            "{log:?}: {marks:?}"
+        );
+    }
+}
+
+#[test]
+fn a_log_with_its_latest_marks_keeps_them_and_is_read_only_if_both_files_are_gone() {
+    for log in Compacted::all() {
+        let latest = match log.steps {
+            0 => SmallFile::Missing,
+            steps => SmallFile::Intact(steps),
+        };
+        let may_lag = log.shutdown != Shutdown::Clean;
+        if log.file == latest && log.list.is_none_or(|list| list == log.steps || may_lag) {
+            let (verdict, has_read) = log.judge();
+            assert_eq!(
+                verdict.marks.checkpoint().marks,
+                marks_after(log.steps),
+                "{log:?}"
+            );
+            assert_eq!(has_read, log.steps == 0 && log.list.is_none(), "{log:?}");
+        }
+    }
+}
+
+#[test]
+fn after_a_start_the_list_repeats_the_marks_and_an_accurate_list_is_not_written_again() {
+    for log in Compacted::all() {
+        let (verdict, _) = log.judge();
+        let listed = log.evidence().list.unwrap_or_default().marks;
+        let is_accurate = listed == ListedMarks::new(verdict.marks.checkpoint().marks, log.level);
+        assert_eq!(verdict.is_list_outdated, !is_accurate, "{log:?}");
     }
 }
 
