@@ -227,8 +227,15 @@ impl Journal {
             return Ok(false);
         };
         let first_block = state.end_of(last);
-        drop(state);
         let current = control.current();
+        assert!(
+            (current.first_block..=needed_from.unwrap_or(state.next_block)).contains(&first_block),
+            "the first needed block moves from {} to {first_block}, but unsynced segments need {needed_from:?} \
+             and the next block is {}",
+            current.first_block,
+            state.next_block
+        );
+        drop(state);
         let advanced = Control {
             first_block,
             ..current

@@ -94,6 +94,11 @@ impl Previous {
         };
         let mut expected = first_block;
         for (number, Block { header, entries }) in blocks {
+            // An invalidation cancels only the entries that were added before it.
+            assert!(
+                number >= expected,
+                "block {number} is replayed instead of block {expected} or a later one"
+            );
             if expected < number {
                 let damaged = expected..number.min(durable_below);
                 if !damaged.is_empty() {

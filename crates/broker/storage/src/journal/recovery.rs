@@ -192,6 +192,13 @@ impl Journal {
                 found.claimed.insert(id);
             }
         }
+        for (id, log) in &found.previous.logs {
+            assert!(
+                log.batches.is_empty() || found.claimed.contains(id),
+                "the journal is replaced although {} entries of {id} are neither in their log nor in a stray",
+                log.batches.len()
+            );
+        }
         self.start_next(control)?;
         found.previous = Previous::default();
         found.claimed.clear();

@@ -152,6 +152,12 @@ impl<'a> FoundLog<'a> {
     ) -> Result<(), DiskError> {
         let base_offset = entries[0].segment;
         let path = self.dir.join(names::segment_file(base_offset, names::LOG));
+        assert!(
+            Some(base_offset) >= self.last_durable && self.base_offsets.contains(&base_offset),
+            "{}: a replay into a segment that is not part of the log, or was synced before the one at {:?}",
+            path.display(),
+            self.last_durable
+        );
         let file = self.state.files.open(&path, Access::Create);
         let file = check_partition_read("open", &path, file)?;
         for mut run in entries.chunk_by(|a, b| a.end_position() == b.position) {
