@@ -131,8 +131,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let (state, _) = self.cluster.state();
+        let (state, index) = self.cluster.state();
         let position = self.position.lock().clone();
+        // The replay starts after the snapshot's index, so a wrong one would skip or repeat commands.
+        let labelled = position.last_applied.map_or(0, |id| id.index);
+        assert!(
+            index == labelled,
+            "the state at index {index} would become the snapshot of index {labelled}"
+        );
         SnapshotBuilder {
             disk: self.disk.clone(),
             state,
