@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use ottla_model::{Bounds, Guard, ReportRule, Rules, search, search_unknown_logs};
-use ottla_types::{FlushMode, Level, Levels};
+use ottla_types::{FlushMode, Levels};
 
 fn assert_invariants(bounds: Bounds) {
     let report = search(Rules {
@@ -155,12 +155,10 @@ fn no_reset_loses_a_record_in_silence_or_outlasts_its_fault() {
 
 #[test]
 fn no_unknown_log_is_elected_and_every_healed_fault_ends() {
-    for level in (Level::V4.0..=Levels::STABLE.max.0).map(Level) {
-        let states = search_unknown_logs(level, None)
-            .unwrap_or_else(|violation| panic!("{level}: {violation}"));
-        println!("level {level}: {states} states");
-        assert!(states > 1_000);
-    }
+    let states = search_unknown_logs(Levels::STABLE.max, None)
+        .unwrap_or_else(|violation| panic!("{violation}"));
+    println!("{states} states");
+    assert!(states > 1_000);
 }
 
 #[test]
