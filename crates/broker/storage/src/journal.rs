@@ -45,8 +45,8 @@ use crate::files::write_bytes_at;
 
 use block::{Header, NewEntry, Summary};
 pub(crate) use block::{StoredBatches, bodies as block_bodies};
-pub(crate) use control::is_control_with_files;
 use control::{ControlFile, FileName, Location};
+pub(crate) use control::{has_control_file, is_control_with_files};
 use descriptors::{Descriptors, Lent};
 pub(crate) use entry::{JournalEntry, JournalTicket, JournaledSegment};
 pub(crate) use previous::{FileContents, read_file};

@@ -14,12 +14,21 @@ pub(crate) mod journal;
 
 use ottla_types::{Level, Levels};
 
+use crate::files::Entry;
+use crate::journal::has_control_file;
+
 /// The prefix of both the name and the content of Ottla's own files in release 0.1.0.
 const FIRST_RELEASE: &str = "ottla-";
 
 /// Returns whether the file `name`, which begins with `header`, was written by release 0.1.0.
 pub(crate) fn is_of_first_release(name: &str, header: &[u8]) -> bool {
     name.starts_with(FIRST_RELEASE) && header.starts_with(FIRST_RELEASE.as_bytes())
+}
+
+/// Returns whether the log directory with these `entries` was last written by a release before 0.5.0.
+/// Its level file cannot show that: an old broker that runs during the migration records the new level.
+pub(crate) fn has_old_writer(entries: &[Entry], lacks_checkpoint_copy: bool) -> bool {
+    !has_control_file(entries) && (lacks_checkpoint_copy || entries.iter().any(journal::is_file))
 }
 
 /// Returns whether a log directory with this recorded level may never have had a journal control

@@ -37,6 +37,10 @@ pub(super) enum Location {
     Volume,
 }
 
+pub(crate) fn has_control_file(entries: &[Entry]) -> bool {
+    Control::latest(entries).is_some()
+}
+
 /// Returns whether `name` is the control file of a journal that has files, wherever those are.
 pub(crate) fn is_control_with_files(name: &str) -> bool {
     Control::parse(name).is_some_and(|control| control.files > 0)

@@ -25,7 +25,7 @@ use crate::files::read_small_file;
 use crate::log_dir::checkpoint::{self, Offsets};
 use crate::start::evidence::Checkpointed;
 
-const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+pub(super) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 /// Ottla-specific file that lists the logs of topics without fsync: see [`page_logs`].

@@ -11,7 +11,7 @@ use std::path::Path;
 use ottla_format::{FORMAT_LEVEL_MAX, HEADER_BYTES, LEVEL_FILE, level_file, level_of};
 use ottla_types::{Level, Levels, UnsupportedLevel};
 
-use super::LogDir;
+use super::{LogDir, checkpoint_copy, checkpoints::RECOVERY_POINTS};
 use crate::error::{DiskError, ForeignFile};
 use crate::files::{Access, Entry, Files, read_full_at};
 use crate::files::{names, parallel};
@@ -25,7 +25,7 @@ impl LogDir {
     /// Fails if a file cannot be read or written, unless its directory has failed. The call can be
     /// repeated.
     pub fn migrate(dirs: &[&LogDir]) -> Result<(), DiskError> {
-        upgrade::journal::migrate(&Vec::from_iter(dirs.iter().map(|dir| &*dir.state)))
+        upgrade::journal::migrate(dirs.iter().map(|dir| (&*dir.state, &*dir.journal)))
     }
 
     /// Returns the feature level that this directory has recorded.
@@ -119,10 +119,15 @@ fn may_have_envelope(name: &str) -> bool {
     !name.split('.').any(is_kafkas) && ![names::EPOCHS, names::PARTITION_METADATA].contains(&name)
 }
 
-/// Returns the directory's recorded feature level, or the lowest level if the level file is missing
-/// or damaged.
+/// Returns the directory's recorded feature level, or the lowest level if the level file is missing,
+/// damaged, or was written by a release that does not know that level.
 pub(super) fn read(files: &dyn Files, dir: &Path) -> Level {
-    level_of(&read_header(files, &dir.join(LEVEL_FILE))).unwrap_or(Level::V1)
+    let entries = files.list(dir).unwrap_or_default();
+    let has = |name: &str| entries.iter().any(|entry| entry.name == name);
+    let lacks_checkpoint_copy = has(RECOVERY_POINTS) && !has(checkpoint_copy::FILE);
+    let recorded = level_of(&read_header(files, &dir.join(LEVEL_FILE)));
+    let recorded = recorded.filter(|_| !upgrade::has_old_writer(&entries, lacks_checkpoint_copy));
+    recorded.unwrap_or(Level::V1)
 }
 
 /// Returns the first bytes of a file, and zeros for those that cannot be read.

@@ -51,12 +51,16 @@ fn crashed(format: Format) -> (MemFiles, Vec<Bytes>) {
         old.push((SIZE_FILE, Vec::new()));
     }
     for (name, bytes) in old {
-        let path = root().join(name);
-        files.open(&path, Access::Create).unwrap();
-        files.corrupt(&path, |file| *file = bytes);
-        files.sync_dir(path.parent().unwrap()).unwrap();
+        write(&files, name, bytes);
     }
     (files, contents)
+}
+
+fn write(files: &MemFiles, name: &str, bytes: Vec<u8>) {
+    let path = root().join(name);
+    files.open(&path, Access::Create).unwrap();
+    files.corrupt(&path, |file| *file = bytes);
+    files.sync_dir(path.parent().unwrap()).unwrap();
 }
 
 /// Migrates the directory, and opens its log after a power loss.
@@ -73,6 +77,34 @@ fn an_old_journal_is_replayed_and_removed() {
         let (files, contents) = crashed(format);
         let rig = migrated(&files);
         assert!(!rig.recovery.damaged_below_durable, "{format:?}");
+        assert_eq!(rig.contents(), contents);
+    }
+}
+
+#[test]
+fn a_directory_opens_whole_although_its_old_broker_has_recorded_the_new_level() {
+    for has_journal in [true, false] {
+        let (files, contents) = crashed(JOURNAL_BLOCK_V2);
+        let level = ottla_format::level_file(ottla_types::Levels::STABLE.max);
+        write(&files, ottla_format::LEVEL_FILE, level);
+        if !has_journal {
+            write(
+                &files,
+                "orders-0/00000000000000000000.log",
+                contents.concat(),
+            );
+            write(
+                &files,
+                "recovery-point-offset-checkpoint",
+                b"0\n0\n".to_vec(),
+            );
+            for path in paths_with(&files, "journal.") {
+                files.lose(&path);
+            }
+        }
+        LogDir::migrate(&[&open_dir(&files, "/data")]).unwrap();
+        let rig = TestLog::open(files.after_kill(), LogConfig::default());
+        assert!(!rig.recovery.damaged_below_durable, "{has_journal}");
         assert_eq!(rig.contents(), contents);
     }
 }

@@ -26,7 +26,9 @@ use ottla_types::Offset;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::DiskError;
 use crate::files::{Access, Entry, names};
-use crate::journal::{FileContents, StoredBatches, block_bodies, read_file, write_to_segments};
+use crate::journal::{
+    FileContents, Journal, StoredBatches, block_bodies, read_file, write_to_segments,
+};
 
 const MARKER_INFIX: &str = "journal.";
 
@@ -72,18 +74,20 @@ struct Marker {
 /// Replays the old journals of a broker's log directories, and removes them. An entry goes to the
 /// log that has its marker, even if that log was moved to another of `dirs`. Skips the directories
 /// that fail.
-pub(crate) fn migrate(dirs: &[&DirState]) -> Result<(), DiskError> {
+pub(crate) fn migrate<'a>(
+    dirs: impl Iterator<Item = (&'a DirState, &'a Journal)>,
+) -> Result<(), DiskError> {
     let mut journals = Journals::default();
     let mut listed = Vec::new();
-    for &dir in dirs {
+    for (dir, successor) in dirs {
         unless_failed(dir, || {
             let entries = dir.check_read("list", &dir.path, dir.files.list(&dir.path))?;
             journals.read(dir, &entries)?;
-            listed.push((dir, entries));
+            listed.push((dir, successor, entries));
             Ok(())
         })?;
     }
-    for (dir, entries) in &listed {
+    for (dir, _, entries) in &listed {
         // Without a journal, a marker shows that one was lost.
         if !journals.0.is_empty() || super::lacks_records(dir.level()) {
             let mut logs = entries.iter().filter(|entry| is_log(entry));
@@ -92,9 +96,9 @@ pub(crate) fn migrate(dirs: &[&DirState]) -> Result<(), DiskError> {
             })?;
         }
     }
-    listed
-        .iter()
-        .try_for_each(|(dir, entries)| unless_failed(dir, || remove_journals(dir, entries)))
+    listed.iter().try_for_each(|(dir, successor, entries)| {
+        unless_failed(dir, || remove_journals(dir, successor, entries))
+    })
 }
 
 /// Runs a step in `dir`, and ignores an error that has taken the directory offline. Its files stay
@@ -272,12 +276,18 @@ fn free_reserved_space(state: &DirState, dir: &Path, files: &[Entry]) {
 }
 
 /// Removes the files of old journals among the `entries` of a log directory.
-fn remove_journals(dir: &DirState, entries: &[Entry]) -> Result<(), DiskError> {
+fn remove_journals(
+    dir: &DirState,
+    successor: &Journal,
+    entries: &[Entry],
+) -> Result<(), DiskError> {
     let files = entries.iter();
-    let files = Vec::from_iter(files.filter(|entry| parse_file(&entry.name).is_some()));
+    let files = Vec::from_iter(files.filter(|entry| is_file(entry)));
     if files.is_empty() {
         return Ok(());
     }
+    // A directory with neither journal would look as if it had lost one.
+    successor.create_control_file()?;
     // The directory of a deleted partition still has its markers. Make the deletion durable first,
     // so that a power loss cannot bring back markers without their journal.
     dir.sync_dir(&dir.path)?;
@@ -285,6 +295,10 @@ fn remove_journals(dir: &DirState, entries: &[Entry]) -> Result<(), DiskError> {
         dir.remove_file(&dir.path.join(&file.name))?;
     }
     dir.sync_dir(&dir.path)
+}
+
+pub(super) fn is_file(entry: &Entry) -> bool {
+    parse_file(&entry.name).is_some()
 }
 
 /// Returns the journal id and the kind of a file in the log directory.
