@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from faults.rolling.release import release_binary
 from faults.rolling.test_rolling import FAULT, TOPIC, restart_node
 from harness import raw, recorded, tagged, topics
 from harness.batches import batch_of
@@ -28,6 +27,7 @@ from harness.ottla import Launch, OttlaProcesses
 from harness.process import Process
 from harness.recorded import OutputRead
 from harness.refusals import assert_refused
+from harness.releases import release_binary
 from harness.waiting import until
 
 # The first run compiles the release.
