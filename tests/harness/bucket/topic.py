@@ -72,7 +72,7 @@ class Topic(Partition):
     def try_fetch(self, offset: int, committed: bool = True, max_bytes: int = 1 << 20, wait_ms: int = 50) -> Message:
         """Sends Fetch, in a version that has KAFKA_STORAGE_ERROR."""
         fields = dict(MaxWaitMs=wait_ms, MinBytes=1, IsolationLevel=committed)
-        return self._call("Fetch", 11, **requests.fetch(self.topic, offset=offset, max_bytes=max_bytes, **fields))
+        return self._call("Fetch", 11, **requests.fetch(self.topic, b"", self.index, offset, max_bytes, **fields))
 
     def fetch(self, offset: int = 0, committed: bool = True, max_bytes: int = 1 << 20, wait_ms: int = 50) -> Message:
         """Like a consumer, repeats a fetch that is empty before the end of the log, or that the store failed."""
@@ -87,7 +87,7 @@ class Topic(Partition):
 
     def offset(self, timestamp: int = LATEST, committed: bool = True) -> int:
         """Sends ListOffsets, in a version that has all special timestamps."""
-        wanted = requests.list_offsets(self.topic, 0, timestamp, IsolationLevel=committed, TimeoutMs=20_000)
+        wanted = requests.list_offsets(self.topic, self.index, timestamp, IsolationLevel=committed, TimeoutMs=20_000)
         found = self._call("ListOffsets", 11, **wanted)
         assert found["ErrorCode"] == Code.NONE, found
         return found["Offset"]

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from kafka.record import MemoryRecords
-from kafka.record.default_records import DefaultRecordBatch
+from kafka.record.default_records import DefaultRecord, DefaultRecordBatch
 
 from harness import raw, requests
 from harness.batches import TRANSACTIONAL, batch_of
@@ -39,12 +39,13 @@ def batches(fetched: Message) -> list[DefaultRecordBatch]:
 
 
 class Partition:
-    """The only partition of a new topic, or of the existing `topic`. The first replica is the preferred leader."""
+    """The only partition of a new topic, or one of the existing `topic`. The first replica is the preferred leader."""
 
     def __init__(
-        self, brokers: Brokers, config: Mapping[str, str] | None = None, replicas: Sequence[int] = (), topic: str = ""
+        self, brokers: Brokers, config: Mapping[str, str] | None = None, replicas: Sequence[int] = (), topic: str = "",
+        index: int = 0,
     ) -> None:
-        self.brokers = brokers
+        self.brokers, self.index = brokers, index
         self.topic = topic or brokers.create_topic(replicas or brokers.cluster.broker_ids, config or {})
 
     def leader(self) -> int:
@@ -52,19 +53,20 @@ class Partition:
 
         def find() -> int | None:
             found = raw.describe(self.brokers.addresses.values(), self.topic)
-            return found[0].leader if found and found[0].leader >= 0 else None
+            return found[self.index].leader if self.index in found and found[self.index].leader >= 0 else None
 
         return until(f"a leader of {self.topic}", LIMIT_S, find)
 
     def entry(self, **fields: Any) -> list[Message]:
         """Returns the `Topics` field of a request for this partition: a struct with `fields`, or only its index."""
         if fields:
-            return [dict(Name=self.topic, Partitions=[fields])]
-        return [dict(Name=self.topic, PartitionIndexes=[0])]
+            return [dict(Name=self.topic, Partitions=[dict(PartitionIndex=self.index) | fields])]
+        return [dict(Name=self.topic, PartitionIndexes=[self.index])]
 
     def produce_request(self, records: bytes, transactional_id: str | None = None) -> Message:
         """Returns a Produce request with acks=all."""
-        return requests.produce_batches(self.topic, {0: records}, TransactionalId=transactional_id, TimeoutMs=20_000)
+        fields = dict(TransactionalId=transactional_id, TimeoutMs=20_000)
+        return requests.produce_batches(self.topic, {self.index: records}, **fields)
 
     def produce(self, records: bytes, version: int = 11, transactional_id: str | None = None) -> Message:
         """Sends Produce with acks=all."""
@@ -77,20 +79,26 @@ class Partition:
     def fetch(self, offset: int = 0, committed: bool = True, max_bytes: int = 1 << 20, wait_ms: int = 0) -> Message:
         """Sends Fetch, which must succeed."""
         fields = dict(MaxWaitMs=wait_ms, MinBytes=1, IsolationLevel=committed)
-        fetched = self._call("Fetch", 4, **requests.fetch(self.topic, offset=offset, max_bytes=max_bytes, **fields))
+        fetched = self._call("Fetch", 4, **requests.fetch(self.topic, b"", self.index, offset, max_bytes, **fields))
         assert fetched["ErrorCode"] == Code.NONE, fetched
         return fetched
 
     def offset(self, timestamp: int = LATEST, committed: bool = True) -> int:
         """Sends ListOffsets. By default the result is the last stable offset."""
-        wanted = requests.list_offsets(self.topic, 0, timestamp, IsolationLevel=committed)
+        wanted = requests.list_offsets(self.topic, self.index, timestamp, IsolationLevel=committed)
         found = self._call("ListOffsets", 7, **wanted)
         assert found["ErrorCode"] == Code.NONE, found
         return found["Offset"]
 
     def read(self, start: int | None = None, committed: bool = True, max_bytes: int = 1 << 20) -> list[str]:
-        """Returns the values that a consumer delivers. Like a consumer, it keeps no abort state between fetches."""
-        values = []
+        """Returns the values that a consumer delivers."""
+        values = (record.value.decode() for record in self.records(start, committed, max_bytes))
+        return [value for value in values if value != _FILLER]
+
+    def records(
+        self, start: int | None = None, committed: bool = True, max_bytes: int = 1 << 20
+    ) -> Iterator[DefaultRecord]:
+        """Yields the records that a consumer delivers. Like a consumer, it keeps no abort state between fetches."""
         for offset, fetched in self._scan(start, committed, max_bytes):
             pending = sorted((row["FirstOffset"], row["ProducerId"]) for row in fetched["AbortedTransactions"] or ())
             aborted = set()
@@ -101,8 +109,7 @@ class Partition:
                     if any(record.abort for record in found):
                         aborted.discard(found.producer_id)
                 elif not (found.is_transactional and found.producer_id in aborted):
-                    values += [record.value.decode() for record in found if record.offset >= offset]
-        return [value for value in values if value != _FILLER]
+                    yield from (record for record in found if record.offset >= offset)
 
     def stored_batches(self) -> list[DefaultRecordBatch]:
         """Returns all batches below the high watermark."""
