@@ -4,6 +4,8 @@ from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
 FINALIZED, SUPPORTED = "ottla_feature_level_finalized", "ottla_feature_level_supported_max"
+#: The lowest level at which this build serves. It migrates a cluster below it to the newest level.
+OLDEST = 4
 
 
 def gauge(cluster: OttlaProcesses, node: int, name: str) -> int:

@@ -27,6 +27,7 @@ class OttlaProcesses(LocalCluster):
     """Nodes 1 to `brokers` with both roles, or brokers plus `controllers` dedicated controllers from id 101.
 
     `extra` holds server properties for all nodes, `only` per-node overrides, and `hosts` non-loopback addresses.
+    `first_port` fixes the ports, which is safe only in a private network namespace.
     """
 
     name = "Ottla (processes)"
@@ -34,12 +35,13 @@ class OttlaProcesses(LocalCluster):
     def __init__(
         self, binary: Path, brokers: int = 3, controllers: int = 0, extra: Mapping[str, str] | None = None,
         only: Mapping[int, Mapping[str, str]] | None = None, hosts: Mapping[int, str] | None = None,
+        first_port: int | None = None,
     ) -> None:
         super().__init__(run_directory("ottla"))
         self.binary = binary
         #: Launch options by node id, applied at the node's next start.
         self.launch: dict[int, Launch] = {}
-        first = free_block(PORTS_PER_NODE * (brokers + controllers))
+        first = first_port or free_block(PORTS_PER_NODE * (brokers + controllers))
         roles = ("broker",) if controllers else ("broker", "controller")
         plan = [(n, roles) for n in range(1, brokers + 1)]
         plan += [(n, ("controller",)) for n in range(101, 101 + controllers)]

@@ -11,27 +11,43 @@ from harness.local import cache_directory
 
 PREVIOUS = "0.5.0"
 #: The last commit of each release. Earlier ones with its version write other files.
-_COMMITS = {"0.4.0": "a2ad42d39bd7f7debc53f6f8595af8be321ba471", "0.5.0": "bf0857c9e4a5642d0d55d12bc4329878b13ba524"}
-_ROOT = Path(__file__).resolve().parents[3]
+COMMITS = {
+    "0.2.0": "f5922fb41caf720302d2a8fc19eb2b000bc842e5",
+    # Not a release. It runs at level 2, but writes the journal of level 1.
+    "0.3.0-dev": "b5ba713472ecd800ac63ce645c23bfd76a579e23",
+    "0.3.0": "948c865846561ad5f709b131976046f27360321b",
+    "0.4.0": "a2ad42d39bd7f7debc53f6f8595af8be321ba471",
+    "0.5.0": "bf0857c9e4a5642d0d55d12bc4329878b13ba524",
+}
+_ROOT = Path(__file__).resolve().parents[2]
 
 
 def release_binary(current: Path, version: str = PREVIOUS) -> Path:
-    """Returns OTTLA_OLD_BINARY, or else a build of that release, which is cached."""
-    if override := os.environ.get("OTTLA_OLD_BINARY"):
-        return Path(override).absolute()
-    commit = _release_commit(version)
+    """Returns the binary of a release for a test, which is skipped if there is none."""
+    commit = COMMITS[version]
+    if provided := _provided(commit):
+        return provided
+    if _git("cat-file", "-e", commit) is None:
+        pytest.skip(f"!! NO UPGRADE WAS TESTED: needs the git history with version {version}, or OTTLA_OLD_BINARIES")
     if _git("diff", "--quiet", commit, "--", "crates", "proto", "Cargo.lock") is not None:
         return current
+    return commit_binary(commit)
+
+
+def commit_binary(commit: str) -> Path:
+    """Returns the binary of a commit from OTTLA_OLD_BINARIES, or else a build, which is cached."""
+    if provided := _provided(commit):
+        return provided
     binary = cache_directory() / "releases" / commit / "ottla"
     if not binary.exists():
         _build(commit, binary)
     return binary
 
 
-def _release_commit(version: str) -> str:
-    if _git("cat-file", "-e", _COMMITS[version]) is None:
-        pytest.skip(f"!! NO UPGRADE WAS TESTED: needs the git history with version {version}, or OTTLA_OLD_BINARY")
-    return _COMMITS[version]
+def _provided(commit: str) -> Path | None:
+    """Returns `ottla-COMMIT`, with eight digits of the commit, in the directory OTTLA_OLD_BINARIES if that is set."""
+    directory = os.environ.get("OTTLA_OLD_BINARIES")
+    return Path(directory, f"ottla-{commit[:8]}").absolute() if directory else None
 
 
 def _build(commit: str, binary: Path) -> None:
@@ -40,9 +56,10 @@ def _build(commit: str, binary: Path) -> None:
     source.mkdir(parents=True, exist_ok=True)
     archive = subprocess.run(["git", "archive", commit], cwd=_ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-    command = ["bash", "deploy/cargo.sh", "build", "--profile", "quick", "-p", "ottla"]
+    profile = "quick" if "[profile.quick]" in (source / "Cargo.toml").read_text() else "release"
+    command = ["bash", "deploy/cargo.sh", "build", "--profile", profile, "-p", "ottla"]
     subprocess.run(command, cwd=source, env={**os.environ, "CARGO_TARGET_DIR": str(target)}, check=True)
-    (target / "quick/ottla").rename(binary)
+    (target / profile / "ottla").rename(binary)
     shutil.rmtree(source)
     shutil.rmtree(target)
 

@@ -24,10 +24,11 @@ def pytest_configure() -> None:
 
 
 @contextmanager
-def running(cluster: C, session: pytest.Session) -> Iterator[C]:
+def running(cluster: C, session: pytest.Session, start: bool = True) -> Iterator[C]:
     """Runs a cluster for a fixture. Its logs and data are kept if a test fails meanwhile or is interrupted."""
     failures = session.testsfailed
-    cluster.__enter__()
+    if start:
+        cluster.__enter__()
     _running.append(cluster)
     try:
         yield cluster
