@@ -97,11 +97,11 @@ def test_a_new_cluster_starts_at_the_feature_level_of_its_controllers(start_clus
 
 
 @pytest.mark.parametrize("file", ["ottla-boot", "__cluster_metadata/ottla-sequence"])
-def test_a_directory_from_before_the_first_release_is_refused(start_cluster: Start, file: str) -> None:
+def test_a_single_file_of_version_0_1_0_is_enough_for_a_refusal(start_cluster: Start, file: str) -> None:
     cluster = start_cluster(brokers=1)
     cluster.stop(1)
     (cluster.data_dir(1) / file).write_text(f"{Path(file).name}-1 7 0badc0de\n")
-    assert_refused(cluster, 1, "from before 0.2.0")
+    assert_refused(cluster, 1, "ottla mirror")
 
 
 def test_update_features_changes_kafkas_feature_levels_with_kafkas_error_codes(start_cluster: Start) -> None:

@@ -2,6 +2,8 @@
 
 Meanwhile a producer writes a topic, and a job copies it in transactions. Neither may see an error (guarantee
 `rollback-until-finalized`).
+
+An older release cannot run beside this build. The other tests stop its nodes first; so do those of `faults/releases`.
 """
 
 import signal
@@ -26,7 +28,7 @@ from harness.logread import LogReader, read_to_eof
 from harness.ottla import Launch, OttlaProcesses
 from harness.process import Process
 from harness.recorded import OutputRead
-from harness.refusals import assert_refused
+from harness.refusals import assert_refused, snapshot
 from harness.releases import release_binary
 from harness.waiting import until
 
@@ -97,7 +99,29 @@ def test_clients_see_no_error_during_an_upgrade_a_rollback_and_a_finalization(
     assert not recorded.violations(history)
 
 
-def test_an_idle_log_gets_a_segment_list_after_the_finalization(binary: Path) -> None:
+def test_new_brokers_wait_for_a_controller_of_an_older_release(binary: Path) -> None:
+    with OttlaProcesses(release_binary(binary, "0.4.0"), controllers=1) as cluster:
+        topics.create(cluster.bootstrap, TOPIC, 2)
+        written = tagged.write(cluster, TOPIC, "before")
+        cluster.kill(*cluster.broker_ids)
+        before = [snapshot(cluster.data_dir(node)) for node in cluster.broker_ids]
+        cluster.launch = dict.fromkeys(cluster.node_ids, Launch(binary=binary))
+        for node in cluster.broker_ids:
+            cluster.log_path(node).unlink()
+            cluster.start_node(node)
+        for node in cluster.broker_ids:
+            cluster.wait_logged(node, "waits until every controller runs this version", 30)
+            assert f":{cluster.nodes[101].controller_port}" in cluster.log(node)
+            assert not cluster.is_serving(node)
+        assert [snapshot(cluster.data_dir(node)) for node in cluster.broker_ids] == before
+        cluster.roll(101)
+        for node in cluster.broker_ids:
+            cluster.wait_ready(node)
+        Cli(binary, cluster.bootstrap).run("cluster health --wait 1m")
+        assert tagged.read(cluster, TOPIC) == written
+
+
+def test_an_idle_log_gets_a_segment_list_after_the_migration(binary: Path) -> None:
     """Without the list, the start after a crash would read the whole log."""
     prompt = {"log.retention.check.interval.ms": "1000"}
     with OttlaProcesses(release_binary(binary, "0.4.0"), brokers=1, extra=prompt) as cluster:
@@ -106,7 +130,6 @@ def test_an_idle_log_gets_a_segment_list_after_the_finalization(binary: Path) ->
         cluster.stop(1)
         cluster.launch[1] = Launch(binary=binary)
         cluster.restart(1)
-        Cli(binary, cluster.bootstrap).run("cluster upgrade")
         until("the segment list", 30, (cluster.data_dir(1) / f"{TOPIC}-0" / "ottla-segments").exists)
         cluster.kill(1)
         cluster.restart(1)
@@ -139,11 +162,12 @@ def test_this_build_replays_the_journal_of_a_crashed_node_of_the_release(
             return values[-1] not in segment.read_bytes()
 
         until("records that only the journal has", 120, crashes_with_records_only_in_the_journal)
+        old_journal = list(cluster.data_dir(1).rglob("*journal.*"))
         cluster.launch[1] = Launch(binary=binary)
         cluster.restart(1)
-        cluster.cli.run("cluster health --wait 1m")
+        Cli(binary, cluster.bootstrap).run("cluster health --wait 1m")
         assert [record.value for record in LogReader(cluster.bootstrap, TOPIC)] == values
-        assert not list(cluster.data_dir(1).rglob("*journal.*"))
+        assert old_journal and not [path for path in old_journal if path.exists()]
 
 
 def _committed_count(stack: ExitStack, cluster: OttlaProcesses) -> Callable[[], int]:
