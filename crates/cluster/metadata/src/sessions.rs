@@ -207,6 +207,9 @@ impl Sessions {
                     self.brokers.insert(record.broker_id, session);
                 }
             }
+            if let Some(session) = self.brokers.get_mut(&record.broker_id) {
+                session.is_outdated = image.level() > record.supported_levels.max;
+            }
         }
     }
 

@@ -18,6 +18,8 @@ pub(super) struct Session {
     pub(super) address: String,
     pub(super) fenced: bool,
     pub(super) stopping: bool,
+    /// Whether a migration has fenced this process, which does not support the finalized level.
+    pub(super) is_outdated: bool,
     /// See [`BrokerRecord::in_service`].
     pub(super) in_service: bool,
     /// The metadata index at which the broker registered or was last fenced.
@@ -65,6 +67,7 @@ impl Session {
             address: record.replication_address.clone(),
             fenced: record.fenced,
             stopping: record.in_controlled_shutdown,
+            is_outdated: false,
             in_service: record.in_service(),
             fenced_at: u64::try_from(record.epoch.get()).unwrap_or(0),
             last_heartbeat: now,
@@ -146,7 +149,7 @@ impl Session {
                 return settled.then_some(Action::Fence(gone));
             }
         }
-        if !self.is_live(limits, now) {
+        if self.is_outdated || !self.is_live(limits, now) {
             return None;
         }
         // Commit disk changes before unfencing. They trigger elections, so they also wait for the

@@ -204,6 +204,19 @@ fn a_broker_that_keeps_refusing_connections_is_fenced_before_the_session_timeout
 }
 
 #[test]
+fn nothing_is_proposed_for_a_broker_that_a_migration_has_fenced() {
+    let now = start();
+    let mut sessions = Sessions::new(LIMITS, now);
+    let mut migrated = image([broker(1, 50, true)]);
+    let level = ottla_types::Levels::UNSTABLE.max.0;
+    migrated.features = [(ottla_types::Level::FEATURE.to_owned(), level)].into();
+    sessions.sync(&migrated, 50, now);
+    sessions.opened(BrokerId(1), epoch(50), false, now);
+    sessions.beat(BrokerId(1), epoch(50), beat(50, true, false), now);
+    assert!(sessions.due(now).is_empty());
+}
+
+#[test]
 fn a_ready_broker_is_unfenced_once_its_image_holds_its_registration() {
     let now = start();
     let mut sessions = Sessions::new(LIMITS, now);
