@@ -10,6 +10,7 @@ import pytest
 
 from faults.releases.archive import BUCKET, Archive, ReleaseCluster, archives
 from faults.releases.checks import assert_opened_whole, assert_state
+from harness import topics
 from harness.levels import FINALIZED, OLDEST, gauge
 from harness.ottla import Launch
 from harness.refusals import snapshot
@@ -58,7 +59,8 @@ def test_the_release_can_return_until_every_controller_has_run_this_build(
 
     unpacked.launch = dict.fromkeys(unpacked.node_ids, old)
     unpacked.restart(*(node for node in unpacked.node_ids if not unpacked.is_running(node)))
-    unpacked.cli.run("cluster health --wait 1m")
+    for topic in ("__consumer_offsets", "__transaction_state", "_schemas", *archive.expected["state"]["topics"]):
+        topics.wait_in_sync(unpacked, topic)
     assert_state(unpacked, archive.expected["state"])
     assert gauge(unpacked, 1, FINALIZED) == archive.level
 
