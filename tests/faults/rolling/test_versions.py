@@ -99,6 +99,24 @@ def test_clients_see_no_error_during_an_upgrade_a_rollback_and_a_finalization(
     assert not recorded.violations(history)
 
 
+def test_new_controllers_fence_the_brokers_of_an_older_release(binary: Path) -> None:
+    """Brokers that were left running stop serving, and lose nothing that they have acknowledged."""
+    with OttlaProcesses(release_binary(binary, "0.4.0"), controllers=1) as cluster:
+        topics.create(cluster.bootstrap, TOPIC, 2)
+        written = tagged.write(cluster, TOPIC, "before")
+        cluster.stop(101)
+        cluster.launch = dict.fromkeys(cluster.node_ids, Launch(binary=binary))
+        cluster.restart(101)
+        level = gauge(cluster, 101, SUPPORTED)
+        until("the newest level", 30, lambda: gauge(cluster, 101, FINALIZED) == level)
+        until("no old broker serves", 60, lambda: not any(map(cluster.is_serving, cluster.broker_ids)))
+        cluster.kill(*cluster.broker_ids)
+        cluster.restart(*cluster.broker_ids)
+        Cli(binary, cluster.bootstrap).run("cluster health --wait 1m")
+        written |= tagged.write(cluster, TOPIC, "after")
+        assert tagged.read(cluster, TOPIC) == written
+
+
 def test_new_brokers_wait_for_a_controller_of_an_older_release(binary: Path) -> None:
     with OttlaProcesses(release_binary(binary, "0.4.0"), controllers=1) as cluster:
         topics.create(cluster.bootstrap, TOPIC, 2)
