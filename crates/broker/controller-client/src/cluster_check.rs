@@ -17,7 +17,7 @@ use ottla_rpc::{
     Connector,
     controller::{DescribeQuorumReply, DescribeQuorumRequest, controller_client::ControllerClient},
     convert,
-    waiting::WaitingService,
+    waiting::identity_in,
 };
 use ottla_types::{BrokerId, Levels, UnsupportedLevel};
 
@@ -106,7 +106,7 @@ async fn describe_once_running(
             Ok(_) => None,
             Err(status) => {
                 debug!(%address, %status, "controller has not named its cluster");
-                WaitingService::identity_in(&status).map(|waiting| waiting.finalized_level)
+                identity_in(&status).map(|waiting| waiting.finalized_level)
             }
         };
         if let Some(level) = level.filter(|_| Instant::now() >= warn_at) {

@@ -227,7 +227,7 @@ async fn assemble(
     let mut incoming = accept_all(listeners)?;
     let store = config.data_dir.join(STORE_DIRECTORY);
     if let Some(old) = OldStore::read(&store, config.supported_levels) {
-        old.wait(&config, &mut incoming).await;
+        old.wait(&config, &mut incoming).await?;
     }
     let wiring = match start_quorum(&config, &store, &outer).await {
         Err(StartError::Store(_)) if damaged_store::replace(&config, &store).await? => {

@@ -4,26 +4,10 @@
 //! responds to every call with UNAVAILABLE, which all callers retry, and adds its id as gRPC
 //! metadata. Nothing here touches the disk.
 
-use std::{
-    convert::Infallible,
-    future::{Ready, ready},
-    io,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{io, time::Duration};
 
-use futures::StreamExt as _;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-use tonic::{
-    Status,
-    body::Body,
-    codegen::{
-        Service,
-        http::{Request, Response},
-    },
-    transport::Server,
-};
+use tonic::Status;
 
 use ottla_rpc::{
     Connector,
@@ -31,7 +15,10 @@ use ottla_rpc::{
 };
 use ottla_types::BrokerId;
 
-use crate::listener::{ControllerListener, accept_all};
+use crate::{
+    listener::{ControllerListener, accept_all},
+    waiting::refuse_while,
+};
 
 const NODE_ID: &str = "ottla-node-id";
 /// The header with a random number by which a process recognizes itself, even if another process
@@ -70,21 +57,11 @@ pub async fn discover(
         process_id: rand::random(),
         list_checksum,
     };
-    let incoming = accept_all(listeners)?.map(io::Result::Ok);
-    let done = CancellationToken::new();
-    let serving = Server::builder().serve_with_incoming_shutdown(me, incoming, done.cancelled());
-    let mut serving = std::pin::pin!(serving);
     let calls = addresses
         .iter()
         .map(|address| me.wait_for(connector, address));
-    let found = tokio::select! {
-        found = futures::future::join_all(calls) => found,
-        _ = &mut serving => return Err(io::Error::other("the controller listener failed")),
-    };
-    // Close the connections, so that their callers reconnect to the running controller.
-    done.cancel();
-    let _ = tokio::time::timeout(RETRY_BACKOFF, serving).await;
-    Ok(found)
+    let found = futures::future::join_all(calls);
+    refuse_while(&mut accept_all(listeners)?, me.refusal(), found).await
 }
 
 /// Returns whether the status comes from a controller that is still in [`discover`].
@@ -146,23 +123,13 @@ impl Responder {
             None => Err(status),
         }
     }
-}
 
-impl Service<Request<Body>> for Responder {
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = Ready<Result<Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Request<Body>) -> Self::Future {
+    fn refusal(self) -> Status {
         let mut status = Status::unavailable("waiting for the other bootstrap controllers");
         let metadata = status.metadata_mut();
         metadata.insert(NODE_ID, self.node_id.get().into());
         metadata.insert(PROCESS_ID, self.process_id.into());
         metadata.insert(LIST_CHECKSUM, self.list_checksum.into());
-        ready(Ok(status.into_http()))
+        status
     }
 }

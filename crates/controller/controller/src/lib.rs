@@ -41,6 +41,7 @@ mod service;
 mod sessions;
 mod store_files;
 mod upgrade;
+mod waiting;
 
 #[cfg(test)]
 mod cluster_tests;

@@ -21,7 +21,7 @@ use ottla_rpc::{
     convert,
     login_check::{Node, ReportCache, Target},
     raft::{IdentifyReply, IdentifyRequest, RaftMessage, raft_client::RaftClient},
-    waiting::WaitingService,
+    waiting::identity_in,
 };
 use ottla_types::{BrokerId, Level, Levels};
 
@@ -220,7 +220,7 @@ impl Peers {
     /// Asks a configured controller or a member for its levels. Returns `None` if it does not respond.
     pub(crate) async fn levels_of(&self, node_id: BrokerId) -> Option<PeerLevels> {
         let reply = self.identify(&self.address(node_id)?, LEVELS_TIMEOUT).await;
-        let reply = reply.map_or_else(|status| WaitingService::identity_in(&status), Some)?;
+        let reply = reply.map_or_else(|status| identity_in(&status), Some)?;
         let is_expected = reply.node_id == node_id.get() && self.same_cluster(&reply.cluster_id);
         is_expected.then(|| PeerLevels::of(&reply))
     }

@@ -9,18 +9,17 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     path::Path,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use futures::{StreamExt as _, future::join_all};
-use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
 
 use ottla_metadata::Image;
-use ottla_rpc::{raft::IdentifyReply, waiting::WaitingService};
+use ottla_rpc::{raft::IdentifyReply, waiting::refusal};
 use ottla_types::{BrokerId, Levels};
 
 use crate::{
@@ -28,14 +27,13 @@ use crate::{
     listener::Incoming,
     peers::{Peers, obstacle},
     raft::{Address, ReplicaKey, Salvage, has_store, recorded_level},
+    waiting::{identity, refuse_while},
 };
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Controllers that are started together answer each other before this time.
 const FIRST_WARNING: Duration = Duration::from_secs(2);
 const WARN_INTERVAL: Duration = Duration::from_secs(15);
-/// How long the connections of the waiting service may take to close.
-const DRAIN_LIMIT: Duration = Duration::from_secs(1);
 
 /// What a controller knows from a store that must be migrated.
 #[derive(Clone, Debug)]
@@ -74,34 +72,18 @@ impl OldStore {
 
     /// Waits until this controller may open the store. Meanwhile tells the callers on `incoming` that
     /// it runs this version.
-    pub(crate) async fn wait(&self, config: &ControllerConfig, incoming: &mut Incoming) {
+    pub(crate) async fn wait(
+        &self,
+        config: &ControllerConfig,
+        incoming: &mut Incoming,
+    ) -> io::Result<()> {
+        let cluster_id = self.image.cluster_id.clone().unwrap_or_default();
         let identity = IdentifyReply {
-            node_id: self.me.node_id.get(),
-            cluster_id: self.image.cluster_id.clone().unwrap_or_default(),
-            min_level: config.supported_levels.min.0.into(),
-            max_level: config.supported_levels.max.0.into(),
             finalized_level: self.image.level().0.into(),
-            ..IdentifyReply::default()
+            ..identity(config, cluster_id.clone())
         };
-        let is_over = CancellationToken::new();
-        let serving = Server::builder().serve_with_incoming_shutdown(
-            WaitingService::new(&identity),
-            incoming.map(std::io::Result::Ok),
-            is_over.cancelled(),
-        );
-        tokio::pin!(serving);
-        let waiting = self.wait_for_members(config, identity.cluster_id);
-        tokio::pin!(waiting);
-        tokio::select! {
-            () = &mut waiting => {
-                is_over.cancel();
-                let _ = timeout(DRAIN_LIMIT, serving).await;
-            }
-            served = &mut serving => {
-                tracing::error!(?served, "the controller listener failed");
-                waiting.await;
-            }
-        }
+        let refusal = refusal(&identity, "until every controller runs the new version");
+        refuse_while(incoming, refusal, self.wait_for_members(config, cluster_id)).await
     }
 
     async fn wait_for_members(&self, config: &ControllerConfig, cluster_id: String) {
