@@ -2,6 +2,7 @@
 
 import os
 import random
+import shutil
 import socket
 from contextlib import suppress
 from pathlib import Path
@@ -37,6 +38,23 @@ def test_a_majority_waits_for_a_stopped_controller(unpacked: ReleaseCluster, arc
     assert _files(unpacked, 1, 2, 3) == before
     unpacked.restart(3)
     assert_opened_whole(unpacked, archive)
+
+
+@pytest.mark.parametrize("store", ["lost", "damaged"])
+@pytest.mark.parametrize("archive", _below_the_oldest_level("stop", quick="0.3.0"))
+def test_a_controller_without_a_usable_store_lets_the_others_migrate(
+    unpacked: ReleaseCluster, archive: Archive, store: str
+) -> None:
+    if store == "lost":
+        shutil.rmtree(unpacked.data_dir(3))
+        # It must first learn the ids of the others, which wait for it.
+        servers = ",".join(f"{node.host}:{node.controller_port}" for node in unpacked.nodes.values())
+        unpacked.reconfigure(3, {"controller.quorum.voters": "", "controller.quorum.bootstrap.servers": servers})
+    else:
+        (unpacked.data_dir(3) / _STORE / "CURRENT").write_text("junk\n")
+    unpacked.start()
+    unpacked.cli.run("cluster health --wait 1m")
+    assert_state(unpacked, archive.expected["state"])
 
 
 @pytest.mark.timeout(3 * 3600)  # The first run compiles the release.

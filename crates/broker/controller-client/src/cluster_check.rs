@@ -106,7 +106,9 @@ async fn describe_once_running(
             Ok(_) => None,
             Err(status) => {
                 debug!(%address, %status, "controller has not named its cluster");
-                identity_in(&status).map(|waiting| waiting.finalized_level)
+                // A controller with a damaged store knows no level.
+                let level = identity_in(&status).map(|waiting| waiting.finalized_level);
+                level.filter(|level| *level != 0)
             }
         };
         if let Some(level) = level.filter(|_| Instant::now() >= warn_at) {

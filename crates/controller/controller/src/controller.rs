@@ -230,7 +230,9 @@ async fn assemble(
         old.wait(&config, &mut incoming).await?;
     }
     let wiring = match start_quorum(&config, &store, &outer).await {
-        Err(StartError::Store(_)) if damaged_store::replace(&config, &store).await? => {
+        Err(StartError::Store(_))
+            if damaged_store::replace(&config, &store, &mut incoming).await? =>
+        {
             start_quorum(&config, &store, &outer).await
         }
         started => started,

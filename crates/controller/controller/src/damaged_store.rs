@@ -18,11 +18,15 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
+use ottla_rpc::waiting::refusal;
+
 use crate::{
     config::ControllerConfig,
+    listener::Incoming,
     peers::Peers,
     raft::{ReplicaKey, Salvage, StoreError},
     store_files::{copy_store, empty_store},
+    waiting::{identity, refuse_while},
 };
 
 /// With fewer voters, the others are no majority.
@@ -36,7 +40,11 @@ const WARN_INTERVAL: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// Fails if the store cannot be copied or emptied.
-pub(crate) async fn replace(config: &ControllerConfig, path: &Path) -> Result<bool, StoreError> {
+pub(crate) async fn replace(
+    config: &ControllerConfig,
+    path: &Path,
+    incoming: &mut Incoming,
+) -> Result<bool, StoreError> {
     let has_others = config.voters.len() >= VOTERS_MIN;
     let Some(cluster_id) = config.cluster_id.clone().filter(|_| has_others) else {
         return Ok(false);
@@ -46,7 +54,16 @@ pub(crate) async fn replace(config: &ControllerConfig, path: &Path) -> Result<bo
     else {
         return Ok(false);
     };
-    wait_for_quorum(config, cluster_id, &error).await;
+    // The others may wait with a migration until they know this controller's version.
+    let identity = identity(config, cluster_id.clone());
+    let refusal = refusal(&identity, "for a quorum that can replace its damaged store");
+    let waited = refuse_while(
+        incoming,
+        refusal,
+        wait_for_quorum(config, cluster_id, &error),
+    )
+    .await;
+    waited.map_err(|error| StoreError::Failed(error.to_string()))?;
     let store = path.to_owned();
     let set_aside = move || copy_store(&store).and_then(|copy| empty_store(&store).map(|()| copy));
     let copy = tokio::task::spawn_blocking(set_aside).await;

@@ -1,8 +1,8 @@
 //! Finds the node ids behind `controller.quorum.bootstrap.servers`, before the controller starts.
 //!
-//! A running controller reports its id through `Identify`. A controller that is still discovering
-//! responds to every call with UNAVAILABLE, which all callers retry, and adds its id as gRPC
-//! metadata. Nothing here touches the disk.
+//! A running controller reports its id through `Identify`, and one that waits to open its store in its
+//! refusal. A controller that is still discovering responds to every call with UNAVAILABLE, which all
+//! callers retry, and adds its id as gRPC metadata. Nothing here touches the disk.
 
 use std::{io, time::Duration};
 
@@ -12,6 +12,7 @@ use tonic::Status;
 use ottla_rpc::{
     Connector,
     raft::{IdentifyRequest, raft_client::RaftClient},
+    waiting::identity_in,
 };
 use ottla_types::BrokerId;
 
@@ -118,7 +119,9 @@ impl Responder {
             ));
         }
         let is_self = field(PROCESS_ID) == Some(&self.process_id.to_string());
-        match field(NODE_ID).and_then(|id| BrokerId::new(id.parse().ok()?)) {
+        let discovering = field(NODE_ID).and_then(|id| id.parse().ok());
+        let waiting = || identity_in(&status).map(|identity| identity.node_id);
+        match discovering.or_else(waiting).and_then(BrokerId::new) {
             Some(node_id) => Ok(Discovered { node_id, is_self }),
             None => Err(status),
         }
