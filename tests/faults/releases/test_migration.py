@@ -57,6 +57,22 @@ def test_a_controller_without_a_usable_store_lets_the_others_migrate(
     assert_state(unpacked, archive.expected["state"])
 
 
+@pytest.mark.parametrize("archive", _below_the_oldest_level("stop", quick="0.4.0"))
+def test_waiting_controllers_accept_each_others_stored_passwords(unpacked: ReleaseCluster, archive: Archive) -> None:
+    module = "org.apache.kafka.common.security.scram.ScramLoginModule"
+    logins = {1: ("alice", "alice-secret"), 2: ("bob", "new-secret"), 3: ("alice", "alice-secret")}
+    for node, (user, password) in logins.items():
+        unpacked.reconfigure(node, {
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,USERS:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+            "sasl.mechanism.controller.protocol": "SCRAM-SHA-512", "super.users": "User:ANONYMOUS;User:alice;User:bob",
+            "listener.name.controller.scram-sha-512.sasl.jaas.config":
+                f'{module} required username="{user}" password="{password}";',
+        })
+    unpacked.start()
+    unpacked.cli.run("cluster health --wait 1m")
+    assert gauge(unpacked, 1, FINALIZED) > archive.level
+
+
 @pytest.mark.timeout(3 * 3600)  # The first run compiles the release.
 @pytest.mark.parametrize("third", ["stopped", "old"])
 @pytest.mark.parametrize("archive", _below_the_oldest_level("power-cut"))
