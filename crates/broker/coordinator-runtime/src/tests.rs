@@ -279,3 +279,24 @@ fn the_state_is_loaded_again_if_the_log_has_diverged_or_has_lost_unapplied_tombs
         );
     }
 }
+
+#[test]
+fn a_new_leader_does_not_serve_records_that_its_log_has_lost() {
+    let mut steps = Steps::new();
+    steps.allocate();
+    let id = steps.outbound[0].0.partition;
+    steps.complete(7);
+    // The replica's log is empty, as after a truncation.
+    steps.elect_again();
+    steps.announce_image();
+    assert!(steps.runtime.machine("").is_none());
+
+    steps.run(Event::Replayed(vec![ReplayResult {
+        id,
+        from: Offset::saturating(1),
+        outcome: ReadOutcome::Diverged,
+    }]));
+    let mut stored = steps.allocate();
+    steps.complete(8);
+    assert_eq!(stored.take(), Some(Ok(vec![8])));
+}

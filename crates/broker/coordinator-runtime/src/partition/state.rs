@@ -99,14 +99,15 @@ impl<S: StateMachine> ReplayedState<S> {
     }
 
     /// Returns whether all records of earlier leader epochs are committed, and all committed
-    /// records are applied (guarantee `committed-offsets-survive`).
+    /// records are applied (guarantee `committed-offsets-survive`). A state that is ahead of the log
+    /// has records that an unclean election has removed, so the next read discards it.
     pub(crate) fn is_loaded(&self, status: &ReplicaStatus) -> bool {
         let committed = status.high_watermark;
         self.matches_log
             && status
                 .epoch_start_offset
                 .is_some_and(|start| committed >= start)
-            && self.offset() >= committed
+            && (committed..=status.log_end_offset).contains(&self.offset())
     }
 
     /// Returns whether compaction may have removed tombstones that were not applied yet. Continuing
