@@ -179,11 +179,11 @@ impl LogDir {
         };
         state.set_level(level::read(&*state.files, path));
         let has_crashed = marker.is_none() && !new_directory;
-        let lacks_records = upgrade::lacks_records(state.level());
+        let is_unmigrated = upgrade::is_unmigrated(state.level());
         let owner = JournalOwner {
             directory_id: meta.directory_id,
             count,
-            needs_control: marker.is_none() && !lacks_records,
+            needs_control: marker.is_none() && !is_unmigrated,
         };
         let dir = LogDir {
             journal: Arc::new(Journal::open(Arc::clone(&state), owner, journal_volume)?),
@@ -191,7 +191,7 @@ impl LogDir {
             new_logs: new_logs::NewLogs::read(&state)?,
             state,
             clean: marker.is_some(),
-            lacks_high_watermarks: has_crashed && lacks_records,
+            lacks_high_watermarks: has_crashed && is_unmigrated,
             boot_recorded: AtomicBool::new(boot_recorded),
             meta: Mutex::new(meta),
             checkpoints: Mutex::new(checkpoints),

@@ -5,7 +5,7 @@
 //! | written by | file | becomes |
 //! |---|---|---|
 //! | 0.2.0 to 0.4.0 | the journal and its markers | records in the segments, see [`journal`] |
-//! | 0.4.0 | saved high watermarks without leader epochs | nothing: they count as unknown, see [`lacks_records`] |
+//! | 0.4.0 | saved high watermarks without leader epochs | nothing: they count as unknown, see [`is_unmigrated`] |
 //! | 0.1.0 | files without the common header | a refusal, see [`is_of_first_release`] |
 //!
 //! Every other file of those releases is still in use, or is optional and written when it is due.
@@ -33,6 +33,6 @@ pub(crate) fn has_old_writer(entries: &[Entry], lacks_checkpoint_copy: bool) -> 
 
 /// Returns whether a log directory with this recorded level may never have had a journal control
 /// file, marks of new logs or saved high watermarks. Their absence then proves nothing.
-pub(crate) fn lacks_records(level: Level) -> bool {
+pub(crate) fn is_unmigrated(level: Level) -> bool {
     level < Levels::STABLE.min
 }

@@ -12,7 +12,7 @@ use crate::files::names;
 use crate::start::apply::refuse_swapped;
 use crate::start::evidence::Traces;
 use crate::start::judge::directory::{self, Contents, Elsewhere, MissingLog};
-use crate::upgrade::lacks_records;
+use crate::upgrade::is_unmigrated;
 
 impl LogDir {
     /// Returns whether the partition's directory holds nothing but its topic id, and no checkpoint
@@ -33,7 +33,7 @@ impl LogDir {
         let elsewhere = if self.with_soft_deleted(|logs| logs.contains_key(&id)) {
             Elsewhere::SoftDeleted
         } else if self.failed()
-            || lacks_records(self.level())
+            || is_unmigrated(self.level())
             || self.stray_count_of(StrayKind::WholeLog) > 0
         {
             Elsewhere::Possibly

@@ -89,7 +89,7 @@ pub(crate) fn migrate<'a>(
     }
     for (dir, _, entries) in &listed {
         // Without a journal, a marker shows that one was lost.
-        if !journals.0.is_empty() || super::lacks_records(dir.level()) {
+        if !journals.0.is_empty() || super::is_unmigrated(dir.level()) {
             let mut logs = entries.iter().filter(|entry| is_log(entry));
             unless_failed(dir, || {
                 logs.try_for_each(|log| journals.replay(dir, &dir.path.join(&log.name)))
