@@ -25,7 +25,7 @@ use ottla_types::Offset;
 
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::DiskError;
-use crate::files::{Access, Entry, names};
+use crate::files::{Access, Entry, names, parallel};
 use crate::journal::{
     FileContents, Journal, StoredBatches, block_bodies, read_file, write_to_segments,
 };
@@ -90,10 +90,9 @@ pub(crate) fn migrate<'a>(
     for (dir, _, entries) in &listed {
         // Without a journal, a marker shows that one was lost.
         if !journals.0.is_empty() || super::is_unmigrated(dir.level()) {
-            let mut logs = entries.iter().filter(|entry| is_log(entry));
-            unless_failed(dir, || {
-                logs.try_for_each(|log| journals.replay(dir, &dir.path.join(&log.name)))
-            })?;
+            let logs = Vec::from_iter(entries.iter().filter(|entry| is_log(entry)));
+            let replay = |log: &&Entry| journals.replay(dir, &dir.path.join(&log.name));
+            unless_failed(dir, || parallel::map(&logs, replay).into_iter().collect())?;
         }
     }
     listed.iter().try_for_each(|(dir, successor, entries)| {
