@@ -220,8 +220,8 @@ pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Re
     };
     let mut group = measured.value.remove(id).unwrap_or_else(unknown);
     hide_topics(&cx, &mut group);
-    // Count assigned partitions without a lag as unknown, because a coordinator of an older release
-    // reports only the partitions that have a committed offset.
+    // Count assigned partitions without a lag as unknown, because the lag may have been measured
+    // before they were assigned.
     let unknown = partitions(&group, &description)
         .into_values()
         .filter(|row| row.lag.is_none());
