@@ -3,13 +3,14 @@
 //! judge names, and asks it what an invalid one means.
 //!
 //! # If one file is missing
-//! A damaged log is repaired from the other replicas. `judge.rs` has the rules for several missing files.
+//! A damaged log is repaired from the other replicas. Without any, the cluster's health fails. A kill and a
+//! power loss are both a crash here. `judge.rs` has the rules for several missing files.
 //!
 //! | in the partition directory | result |
 //! |---|---|
-//! | `partition.metadata` | foreign, unless the directory has no records |
-//! | the last segment, or its end | damaged if it was durable, and otherwise a torn end |
-//! | another segment | its offsets are reported as damage, unless they are below the log start offset |
+//! | `partition.metadata` | the directory is kept and the replica counts as damaged, unless it has no records |
+//! | the last segment, or its end | damaged if it was durable or, after a crash, `log-active-*` names it; otherwise a torn end |
+//! | another segment | readers report its offsets as damage, unless they are below the log start offset or were never durable |
 //! | indexes, snapshots, `leader-epoch-checkpoint` | rebuilt from the batches |
 //! | `log-start-*` | the checkpoint gives the log start offset, and without that it is 0 |
 //! | `log-active-*` | harmless: it only reveals a missing last segment, and swapped directories |
@@ -29,10 +30,13 @@
 //! | `ottla-checkpoint` | Kafka's checkpoints count without a second source |
 //! | `ottla-page-logs` | every checkpointed high watermark counts as durable |
 //! | `ottla-written-logs`, `ottla-new-log.*` | matter only if a partition directory is missing too |
-//! | a journal file, after a crash | every log is damaged (`journal/previous.rs`) |
-//! | the journal's control file | harmless if the journal's files are intact, and otherwise the same |
+//! | a journal file | after a crash, every log is damaged (`journal/previous.rs`) |
+//! | the journal's control file | harmless, unless a journal file is missing too |
 //! | the journal volume, after a crash | the node does not start (`journal/volume.rs`) |
-//! | `meta.properties`, `ottla-registration`, `ottla-boot` | the logs open as usual, and the controller decides whether they may lead |
+//! | `meta.properties`, `ottla-registration` | the logs open, but may be old copies: they lead only after they have caught up, or by an unclean election |
+//! | `ottla-boot` | a crash counts as a power loss, in which a log without fsync may have lost its end |
+//! | `ottla-level`, `ottla-metadata-history` | the logs open, and the files are written again from the cluster's metadata |
+//! | `.lock`, `events.jsonl` | created again; they say nothing of the logs |
 //!
 //! # Invariants
 //! * After a crash, every batch from the recovery point on is verified, and the log is truncated at the
