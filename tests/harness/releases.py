@@ -12,6 +12,7 @@ from harness.local import cache_directory
 PREVIOUS = "0.5.0"
 #: The last commit of each release. Earlier ones with its version write other files.
 COMMITS = {
+    "0.1.0": "23c35bf596c6427ef1254869d8a0d2f48f592832",
     "0.2.0": "f5922fb41caf720302d2a8fc19eb2b000bc842e5",
     # Not a release. It runs at level 2, but writes the journal of level 1.
     "0.3.0-dev": "b5ba713472ecd800ac63ce645c23bfd76a579e23",
