@@ -55,6 +55,24 @@ def test_log_directories_can_be_added_reordered_emptied_and_removed(start_cluste
     assert tagged.read(cluster, "old") == old
 
 
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_disks_without_their_meta_properties_keep_their_replicas(
+    start_cluster: Start, workspace: Path, end: str
+) -> None:
+    a, b = workspace / "a", workspace / "b"
+    cluster = start_cluster({"metadata.log.dir": str(workspace / "metadata"), **log_dirs(a, b)}, brokers=1)
+    cluster.cli.run("topic create orders -p 4")
+    written = {}
+    for disks in ([b], [a, b]):
+        written |= tagged.write(cluster, "orders", f"before {len(disks)}")
+        cluster.stop(1) if end == "stop" else cluster.kill(1)
+        for disk in disks:
+            (disk / "meta.properties").unlink()
+        cluster.restart(1)
+        cluster.cli.run("cluster health --wait 30s")
+        assert tagged.read(cluster, "orders") == written
+
+
 def test_a_broker_refuses_to_start_with_foreign_or_duplicated_log_directories(
     start_cluster: Start, workspace: Path
 ) -> None:

@@ -54,6 +54,8 @@ pub(crate) enum Decision {
     CutCloneFromOriginal,
     /// A SCRAM credential records when it was created, so that brokers notice its deletion.
     RecordCredentialCreation,
+    /// One of several disks keeps its replicas if it returns at once with a new id.
+    RecognizeRelabelledDisk,
 }
 
 impl Decision {
@@ -81,7 +83,8 @@ impl Decision {
             Decision::RecordTooFewBrokers
             | Decision::RecordRollback
             | Decision::CutCloneFromOriginal
-            | Decision::RecordCredentialCreation => Level::V5,
+            | Decision::RecordCredentialCreation
+            | Decision::RecognizeRelabelledDisk => Level::V5,
         }
     }
 }

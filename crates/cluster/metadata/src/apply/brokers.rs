@@ -55,7 +55,8 @@ impl MetadataDelta<'_> {
         let former_directory_ids = change.map_or_else(Vec::new, |former| {
             former.directories_except(&registration.directory_ids)
         });
-        let change = change.map(|former| DirectoryChange::between(former, registration));
+        let change =
+            change.map(|former| DirectoryChange::between(former, registration, self.image.level()));
         let stale = former
             .as_ref()
             .is_some_and(|former| is_older_copy(former, registration));

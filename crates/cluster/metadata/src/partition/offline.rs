@@ -12,11 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerEpoch, BrokerId, FlushMode};
+use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level};
 
 use super::PartitionRecord;
 use super::context::Context;
 use super::membership::{Departure, leave};
+use crate::decision::Decision;
 use crate::{BrokerRecord, DiskFault, Registration, ReplicaCondition};
 
 impl PartitionRecord {
@@ -148,7 +149,8 @@ pub(super) fn on_unopened(
 /// How the log directories in a broker's registration differ from those in its previous
 /// registration.
 pub(crate) struct DirectoryChange {
-    /// Directories that the controllers have never known. An operator may have moved logs there.
+    /// Directories that the controllers have never known. An operator may have moved logs there, or
+    /// removed the `meta.properties` with their former id.
     added: Vec<Uuid>,
     /// Unknown directories that were in use before the previous registration, and are no older than
     /// the known directories. Their logs are outdated, unless a quorum recovery lost the
@@ -161,7 +163,20 @@ pub(crate) struct DirectoryChange {
 }
 
 impl DirectoryChange {
-    pub(crate) fn between(former: &BrokerRecord, registration: &Registration) -> DirectoryChange {
+    pub(crate) fn between(
+        former: &BrokerRecord,
+        registration: &Registration,
+        level: Level,
+    ) -> DirectoryChange {
+        let is_present = |id| registration.directory_ids.contains(id);
+        let has_absent = !former.directory_ids.iter().all(is_present);
+        // Only the directories of the previous registration hold its epoch. So an unknown directory that
+        // holds it is an absent one under a new id, and as current as that would be.
+        let is_relabelled = |recorded| {
+            has_absent
+                && recorded == Some(former.epoch)
+                && Decision::RecognizeRelabelledDisk.applies_at(level)
+        };
         let mut added = Vec::new();
         let mut unrecorded = Vec::new();
         let mut has_outdated = false;
@@ -171,7 +186,7 @@ impl DirectoryChange {
                     && !active(Mutant::OutdatedDiskTrusted);
             } else if former.former_directory_ids.contains(&id) {
                 has_outdated = true;
-            } else if recorded.is_none_or(|epoch| epoch > former.epoch) {
+            } else if recorded.is_none_or(|epoch| epoch > former.epoch) || is_relabelled(recorded) {
                 added.push(id);
             } else if recorded >= former.directory_epoch.recorded {
                 unrecorded.push(id);
@@ -179,11 +194,10 @@ impl DirectoryChange {
                 has_outdated = true;
             }
         }
-        let is_present = |id| registration.directory_ids.contains(id);
         DirectoryChange {
             added,
             unrecorded,
-            has_absent: !former.directory_ids.iter().all(is_present),
+            has_absent,
             has_outdated,
         }
     }

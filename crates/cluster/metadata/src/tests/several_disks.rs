@@ -147,6 +147,22 @@ fn after_a_quorum_recovery_an_old_disk_does_not_replace_an_absent_disk() {
 }
 
 #[test]
+fn a_disk_with_a_new_id_keeps_its_replicas_unless_it_has_missed_a_run() {
+    for missed_runs in [0, 1] {
+        let mut rig = Rig::new();
+        rig.world.apply(Command::Migrate { level: Level::V5 });
+        rig.start(&[A, B]);
+        rig.recorded.insert(C, rig.recorded[&B]);
+        for _ in 0..missed_runs {
+            rig.start(&[A, B]);
+        }
+        rig.start(&[A, C]);
+        assert_eq!(rig.report(Found(C), rig.only), missed_runs > 0);
+        assert_eq!(rig.leaders()[1], (missed_runs == 0).then_some(1));
+    }
+}
+
+#[test]
 fn a_failed_disk_affects_its_replicas_which_are_rebuilt_in_a_new_epoch() {
     let mut rig = Rig::new();
     assert!(rig.report(Failed(B), rig.shared));
