@@ -9,9 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from faults.releases import state
 from faults.releases.archive import BUCKET, Archive, ReleaseCluster, archives
 from faults.releases.checks import assert_opened_whole, assert_state
+from faults.releases.workload import ORDERS
 from harness import topics
+from harness.bucket.rig import Site
 from harness.levels import FINALIZED, OLDEST, gauge
 from harness.ottla import Launch
 from harness.refusals import snapshot
@@ -38,6 +41,31 @@ def test_a_majority_waits_for_a_stopped_controller(unpacked: ReleaseCluster, arc
     assert _files(unpacked, 1, 2, 3) == before
     unpacked.restart(3)
     assert_opened_whole(unpacked, archive)
+
+
+@pytest.mark.parametrize("archive", _below_the_oldest_level("power-cut-single", quick="0.3.0"))
+def test_a_log_that_was_away_during_the_migration_gets_its_journaled_records(
+    unpacked: ReleaseCluster, archive: Archive
+) -> None:
+    log, away = unpacked.data_dir(1) / f"{ORDERS}-0", unpacked.directory / "away"
+    log.rename(away)
+    for _ in range(2):
+        unpacked.start_node(1)
+        until("the node serves", 30, lambda: unpacked.is_serving(1))
+        assert f"{ORDERS}-0" in unpacked.cli.run("cluster health", code=1).out
+        unpacked.stop(1)
+    shutil.rmtree(log, ignore_errors=True)
+    away.rename(log)
+    unpacked.start_node(1)
+    until("the node serves", 30, lambda: unpacked.is_serving(1))
+    unpacked.cli.run("topic elect-leaders --all --unclean -y")
+    unpacked.cli.run("cluster health --wait 30s")
+    partition = f"{ORDERS}-0"
+    found = state.observe(Site(unpacked))["partitions"][partition]
+    assert found == archive.expected["state"]["partitions"][partition]
+    until("the old journal is removed", 30, lambda: all(
+        path.suffix == ".wal" for path in unpacked.data_dir(1).glob("ottla-journal.*")
+    ))
 
 
 @pytest.mark.parametrize("store", ["lost", "damaged"])

@@ -38,6 +38,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 pub(crate) struct Recovered {
     /// The number of disks whose logs are recovered. A retry continues with the next disk.
     pub(crate) disks: usize,
+    /// Whether [`LogDir::migrate`] has left files of an old release.
+    pub(crate) has_old_files: bool,
     /// Replicas that lost flushed records (guarantee `leader-completeness`).
     pub(crate) damaged: Vec<PartitionId>,
     /// The logs that could not be opened, and may be whole, each with its disk's number.

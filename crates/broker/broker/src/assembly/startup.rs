@@ -101,7 +101,7 @@ impl Parts {
             ..
         } = &*self.shared;
         if recovered.disks == 0 {
-            LogDir::migrate(&Vec::from_iter(
+            recovered.has_old_files = LogDir::migrate(&Vec::from_iter(
                 self.disks.iter().map(|disk| &*disk.log_dir),
             ))?;
             hand_over_journals(&self.disks)?;
@@ -136,7 +136,7 @@ impl Parts {
         let image = self.current_image().await;
         crate::background::rollbacks::detect(&self.shared, &self.disks, &image);
         self.report_unopened_logs(&image, &mut recovered);
-        self.report_missing_logs(&image, &recovered.found);
+        let missing_logs = self.report_missing_logs(&image, &recovered.found);
         controller_client.open_feed();
         controller_client.fed().await;
         if let Err(refusal) = self.check_authorizer() {
@@ -155,7 +155,30 @@ impl Parts {
             .is_ok();
         if unfenced && self.advance_state(BrokerState::Running) {
             info!("running");
+            if recovered.has_old_files && missing_logs == 0 {
+                self.finish_migration().await;
+            }
         }
+    }
+
+    /// Removes the files of an old release once every partition has a leader. Until then, an operator
+    /// may bring back a log that needs them (guarantee `no-unrequested-deletion`).
+    async fn finish_migration(&self) {
+        let broker_id = self.shared.config.broker_id;
+        let is_led = |image: &Image| {
+            let mut partitions = image.partitions_of(broker_id);
+            partitions.all(|(_, record)| record.leader().is_some())
+        };
+        self.shared.controller_client.metadata().until(is_led).await;
+        let disks = Arc::clone(&self.disks);
+        let remove = move || {
+            for disk in disks.iter().filter(|disk| !disk.log_dir.failed()) {
+                if let Err(error) = disk.log_dir.finish_migration() {
+                    warn!(%error, "remove the files of an old release");
+                }
+            }
+        };
+        self.shared.io_pool.run(remove).await;
     }
 
     /// Call this before the cluster id is persisted, so that a refused broker still counts as new at
@@ -277,8 +300,8 @@ impl Parts {
 
     /// Reports each replica that is in the ISR or ELR but has no directory (guarantee
     /// `stale-disks-detected`). This must precede the first image, for which the shards would
-    /// create an empty log in its place.
-    fn report_missing_logs(&self, image: &Image, found: &BTreeSet<PartitionId>) {
+    /// create an empty log in its place. Returns how many of them may have had records.
+    fn report_missing_logs(&self, image: &Image, found: &BTreeSet<PartitionId>) -> usize {
         let controller_client = &self.shared.controller_client;
         let broker_id = self.shared.config.broker_id;
         let has_strays = self.disks.iter().any(|disk| disk.log_dir.stray_count() > 0);
@@ -321,13 +344,12 @@ impl Parts {
                 }
             }
         }
-        let metrics = &self.shared.metrics;
-        metrics
-            .damaged_replicas_found
-            .add_len(missing.len() + lost.len());
+        let count = missing.len() + lost.len();
+        self.shared.metrics.damaged_replicas_found.add_len(count);
         controller_client.reregister_with_damage(&lost);
         missing.extend(&unwritten);
         controller_client.reregister_without(&missing, &unwritten);
+        count
     }
 
     /// Returns whether a replica without a directory has lost nothing, as when the broker crashed

@@ -19,13 +19,22 @@ use crate::upgrade;
 
 impl LogDir {
     /// Converts the files that releases before 0.5.0 have left in a broker's log directories. Call it
-    /// before any log is opened, and only once the cluster runs at a supported feature level.
+    /// before any log is opened, and only once the cluster runs at a supported feature level. Returns
+    /// whether files are left for [`LogDir::finish_migration`].
     ///
     /// # Errors
     /// Fails if a file cannot be read or written, unless its directory has failed. The call can be
     /// repeated.
-    pub fn migrate(dirs: &[&LogDir]) -> Result<(), DiskError> {
-        upgrade::journal::migrate(dirs.iter().map(|dir| (&*dir.state, &*dir.journal)))
+    pub fn migrate(dirs: &[&LogDir]) -> Result<bool, DiskError> {
+        upgrade::journal::replay(dirs.iter().map(|dir| &*dir.state))
+    }
+
+    /// Removes the old files. Call it only once no absent log can need them.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be removed. The call can be repeated.
+    pub fn finish_migration(&self) -> Result<(), DiskError> {
+        upgrade::journal::remove(&self.state, &self.journal)
     }
 
     /// Returns the feature level that this directory has recorded.

@@ -65,7 +65,9 @@ fn write(files: &MemFiles, name: &str, bytes: Vec<u8>) {
 
 /// Migrates the directory, and opens its log after a power loss.
 fn migrated(files: &MemFiles) -> TestLog {
-    LogDir::migrate(&[&open_dir(files, "/data")]).unwrap();
+    let dir = open_dir(files, "/data");
+    LogDir::migrate(&[&dir]).unwrap();
+    dir.finish_migration().unwrap();
     let files = files.after_power_loss(0);
     assert_eq!(paths_with(&files, "journal."), [] as [PathBuf; 0]);
     TestLog::open(files, LogConfig::default())
@@ -143,7 +145,8 @@ fn a_migration_survives_a_power_loss_at_any_step() {
                 calls_left: Some(calls),
                 ..Faults::default()
             });
-            let has_finished = LogDir::migrate(&[&dir]).is_ok() && !dir.failed();
+            let has_finished =
+                LogDir::migrate(&[&dir]).is_ok() && !dir.failed() && dir.finish_migration().is_ok();
             for seed in 0..8 {
                 let rig = migrated(&files.after_power_loss(seed));
                 assert!(!rig.recovery.damaged_below_durable, "{calls} calls, {seed}");

@@ -12,7 +12,8 @@
 //!
 //! # Invariant (guarantee `crash-recovery`)
 //! A marker is removed only once its entries are synced in their segments, and a journal only once
-//! no log has a marker. So after a crash at any step, the next start does the rest.
+//! no log has a marker. So after a crash at any step, the next start does the rest. Entries do not
+//! name their partition, so the whole journal stays while an absent log may still bring a marker.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -71,23 +72,21 @@ struct Marker {
     number: u64,
 }
 
-/// Replays the old journals of a broker's log directories, and removes them. An entry goes to the
-/// log that has its marker, even if that log was moved to another of `dirs`. Skips the directories
-/// that fail.
-pub(crate) fn migrate<'a>(
-    dirs: impl Iterator<Item = (&'a DirState, &'a Journal)>,
-) -> Result<(), DiskError> {
+/// Replays the old journals of a broker's log directories, and returns whether there are any. An entry
+/// goes to the log that has its marker, even if that log was moved to another of `dirs`. Skips the
+/// directories that fail.
+pub(crate) fn replay<'a>(dirs: impl Iterator<Item = &'a DirState>) -> Result<bool, DiskError> {
     let mut journals = Journals::default();
     let mut listed = Vec::new();
-    for (dir, successor) in dirs {
+    for dir in dirs {
         unless_failed(dir, || {
             let entries = dir.check_read("list", &dir.path, dir.files.list(&dir.path))?;
             journals.read(dir, &entries)?;
-            listed.push((dir, successor, entries));
+            listed.push((dir, entries));
             Ok(())
         })?;
     }
-    for (dir, _, entries) in &listed {
+    for (dir, entries) in &listed {
         // Without a journal, a marker shows that one was lost.
         if !journals.0.is_empty() || super::is_unmigrated(dir.level()) {
             let logs = Vec::from_iter(entries.iter().filter(|entry| is_log(entry)));
@@ -95,9 +94,7 @@ pub(crate) fn migrate<'a>(
             unless_failed(dir, || parallel::map(&logs, replay).into_iter().collect())?;
         }
     }
-    listed.iter().try_for_each(|(dir, successor, entries)| {
-        unless_failed(dir, || remove_journals(dir, successor, entries))
-    })
+    Ok(!journals.0.is_empty())
 }
 
 /// Runs a step in `dir`, and ignores an error that has taken the directory offline. Its files stay
@@ -274,12 +271,9 @@ fn free_reserved_space(state: &DirState, dir: &Path, files: &[Entry]) {
     }
 }
 
-/// Removes the files of old journals among the `entries` of a log directory.
-fn remove_journals(
-    dir: &DirState,
-    successor: &Journal,
-    entries: &[Entry],
-) -> Result<(), DiskError> {
+/// Removes the files of old journals from a log directory.
+pub(crate) fn remove(dir: &DirState, successor: &Journal) -> Result<(), DiskError> {
+    let entries = dir.check_read("list", &dir.path, dir.files.list(&dir.path))?;
     let files = entries.iter();
     let files = Vec::from_iter(files.filter(|entry| is_file(entry)));
     if files.is_empty() {
