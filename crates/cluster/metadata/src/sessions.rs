@@ -217,6 +217,7 @@ impl Sessions {
     pub fn is_current(&self, id: BrokerId, epoch: BrokerEpoch, incarnation: Uuid) -> bool {
         self.brokers
             .get(&id)
+            .filter(|session| !session.is_outdated)
             .is_some_and(|session| session.epoch == epoch && session.incarnation == incarnation)
     }
 

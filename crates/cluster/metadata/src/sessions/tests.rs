@@ -211,6 +211,8 @@ fn nothing_is_proposed_for_a_broker_that_a_migration_has_fenced() {
     let level = ottla_types::Levels::UNSTABLE.max.0;
     migrated.features = [(ottla_types::Level::FEATURE.to_owned(), level)].into();
     sessions.sync(&migrated, 50, now);
+    let incarnation = migrated.brokers[&BrokerId(1)].incarnation;
+    assert!(!sessions.is_current(BrokerId(1), epoch(50), incarnation));
     sessions.opened(BrokerId(1), epoch(50), false, now);
     sessions.beat(BrokerId(1), epoch(50), beat(50, true, false), now);
     assert!(sessions.due(now).is_empty());
