@@ -4,6 +4,7 @@ import os
 import random
 import shutil
 import socket
+import subprocess
 from contextlib import suppress
 from pathlib import Path
 
@@ -37,6 +38,8 @@ def _below_the_oldest_level(case: str, quick: str = "") -> list[object]:
 @pytest.mark.parametrize("archive", _below_the_oldest_level("power-cut", quick="0.4.0"))
 def test_a_majority_waits_for_a_stopped_controller(unpacked: ReleaseCluster, archive: Archive) -> None:
     before = _files(unpacked, 1, 2, 3)
+    check = [unpacked.binary, "server", "--check", "--config", unpacked.config_path(1)]
+    assert "cannot be undone" in subprocess.run(check, capture_output=True, text=True, check=True).stderr
     _start_and_see_them_wait(unpacked, 1, 2)
     assert _files(unpacked, 1, 2, 3) == before
     unpacked.restart(3)

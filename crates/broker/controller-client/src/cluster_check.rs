@@ -113,8 +113,8 @@ async fn describe_once_running(
         };
         if let Some(level) = level.filter(|_| Instant::now() >= warn_at) {
             warn!(controller = %address, level,
-                "this cluster's data must be migrated, which waits until every controller runs this version: \
-                 start them with it, or go back to the old version, for which nothing was changed \
+                "this cluster's data must be migrated, which waits until every controller runs this version and they \
+                 have a quorum: see their logs. This start has changed nothing \
                  (\"From an older release\" in docs/operations/maintenance.md)");
             warn_at = Instant::now() + WARN_INTERVAL;
         }

@@ -198,14 +198,15 @@ impl Formation {
         if !self.peers.same_cluster(&reply.cluster_id) {
             return Err(invalid("it belongs to another cluster"));
         }
-        // Use at least the lowest supported level: before the cluster has formed, the level reads
-        // as 1, which no controller supports.
-        let level = self
-            .cluster
-            .level
-            .get()
-            .max(self.cluster.level.supported.min);
-        if let Err(error) = PeerLevels::of(&reply).supported.check(level) {
+        let supported = PeerLevels::of(&reply).supported;
+        let oldest = self.cluster.level.supported.min;
+        if supported.max < oldest {
+            return Err(invalid(
+                "it runs an older release (\"From an older release\" in docs/operations/maintenance.md)",
+            ));
+        }
+        // Before the cluster has formed, the level reads as 1, which no controller supports.
+        if let Err(error) = supported.check(self.cluster.level.get().max(oldest)) {
             return Err(invalid(&error.to_string()));
         }
         let key = ReplicaKey::parse(reply.node_id, &reply.directory_id);

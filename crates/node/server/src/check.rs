@@ -2,11 +2,11 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use ottla_controller::Survivor;
+use ottla_controller::{OldStore, Survivor};
 
 use crate::{
     exit::ExitReason,
-    listen,
+    listen, members,
     peers::Peers,
     preflight::Locks,
     remote::NodeBucket,
@@ -31,6 +31,12 @@ pub fn check_server(file: Option<PathBuf>, overrides: Vec<String>) -> Result<(),
     {
         ottla_broker::check_authorizer(store.image(), &config, false)
             .map_err(|refusal| ExitReason::Fatal(refusal.to_string()))?;
+    }
+    let store = members::store_directory(&config);
+    if let Some(old) = OldStore::read(&store, config.cluster.supported_levels) {
+        tracing::warn!(level = %old.image().level(),
+            "this version will migrate the cluster's data, which needs an outage and cannot be undone \
+             (\"From an older release\" in docs/operations/maintenance.md)");
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
