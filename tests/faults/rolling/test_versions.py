@@ -100,7 +100,7 @@ def test_clients_see_no_error_during_an_upgrade_a_rollback_and_a_finalization(
 
 
 def test_new_controllers_fence_the_brokers_of_an_older_release(binary: Path) -> None:
-    """Brokers that were left running stop serving, and lose nothing that they have acknowledged."""
+    """Brokers that were left running exit, and lose nothing that they have acknowledged."""
     with OttlaProcesses(release_binary(binary, "0.4.0"), controllers=1) as cluster:
         topics.create(cluster.bootstrap, TOPIC, 2)
         written = tagged.write(cluster, TOPIC, "before")
@@ -109,8 +109,9 @@ def test_new_controllers_fence_the_brokers_of_an_older_release(binary: Path) -> 
         cluster.restart(101)
         level = gauge(cluster, 101, SUPPORTED)
         until("the newest level", 30, lambda: gauge(cluster, 101, FINALIZED) == level)
-        until("no old broker serves", 60, lambda: not any(map(cluster.is_serving, cluster.broker_ids)))
-        cluster.kill(*cluster.broker_ids)
+        for broker in cluster.broker_ids:
+            assert cluster.wait_for_exit(broker, 60) not in (0, None)
+            assert f"ottla.version {level:.0f} is finalized" in cluster.log(broker)
         cluster.restart(*cluster.broker_ids)
         Cli(binary, cluster.bootstrap).run("cluster health --wait 1m")
         written |= tagged.write(cluster, TOPIC, "after")
