@@ -99,9 +99,10 @@ def test_clients_see_no_error_during_an_upgrade_a_rollback_and_a_finalization(
     assert not recorded.violations(history)
 
 
-def test_new_controllers_fence_the_brokers_of_an_older_release(binary: Path) -> None:
+@pytest.mark.parametrize("release", ["0.2.0", "0.4.0"])
+def test_new_controllers_fence_the_brokers_of_an_older_release(binary: Path, release: str) -> None:
     """Brokers that were left running exit, and lose nothing that they have acknowledged."""
-    with OttlaProcesses(release_binary(binary, "0.4.0"), controllers=1) as cluster:
+    with OttlaProcesses(release_binary(binary, release), controllers=1) as cluster:
         topics.create(cluster.bootstrap, TOPIC, 2)
         written = tagged.write(cluster, TOPIC, "before")
         cluster.stop(101)
