@@ -86,7 +86,8 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
         let result = result.map(drop).map_err(|error| match error {
             AdminError::Rejected(error) if error.code == ErrorCode::InvalidTopicException => {
                 Failure::failed("internal topics are protected against DeleteRecords").hint(
-                    "to override, set the topic's configs ottla.internal.topic.protection=false and cleanup.policy=compact,delete",
+                    "to override, set the topic's configs ottla.internal.topic.protection=false, retention.ms=-1 and \
+                     cleanup.policy=compact,delete; afterwards set cleanup.policy=compact, and unset the other two",
                 )
             }
             AdminError::Rejected(error) if error.code == ErrorCode::PolicyViolation => {
