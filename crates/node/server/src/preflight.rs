@@ -182,7 +182,8 @@ impl Preflight {
             let expected = self.cluster_id.get_or_insert_with(|| found.clone());
             if expected != found {
                 return Err(reject(format!(
-                    "belongs to cluster {found:?}, this node's cluster.id is {expected:?}"
+                    "belongs to cluster {found:?}, but cluster.id or another directory of this node names \
+                     {expected:?} (\"meta.properties\" in docs/operations/recovery.md)"
                 )));
             }
         }
