@@ -296,6 +296,7 @@ fn a_new_leader_does_not_serve_records_that_its_log_has_lost() {
         from: Offset::saturating(1),
         outcome: ReadOutcome::Diverged,
     }]));
+    steps.announce_image();
     let mut stored = steps.allocate();
     steps.complete(8);
     assert_eq!(stored.take(), Some(Ok(vec![8])));
