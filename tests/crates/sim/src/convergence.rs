@@ -121,6 +121,10 @@ impl World {
                 let Some(seen) = self.checks.seen.get(&(node, id)) else {
                     return Some(format!("{id} is not at broker {}", at.id));
                 };
+                // The final read needs a leader that knows its role.
+                if record.leader() == Some(at.id) && !seen.leads {
+                    return Some(format!("broker {} has yet to lead {id}", at.id));
+                }
                 let end = self.checks.committed.end(id);
                 if seen.high_watermark != seen.log_end || seen.log_end != end {
                     let hw = seen.high_watermark;
