@@ -4,6 +4,7 @@ import re
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -19,10 +20,15 @@ _SESSION_MS = 2000
 
 @pytest.fixture(scope="module")
 def admin(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cli]:
-    directory, port = tmp_path_factory.mktemp("dev"), free_block(11)
-    overrides = plain_users("SASL_SSL", "node", "alice", "monitor") | {
+    with _secure_dev(binary, tmp_path_factory.mktemp("dev"), {}) as cli:
+        yield cli
+
+
+@contextmanager
+def _secure_dev(binary: Path, directory: Path, extra: dict[str, str]) -> Iterator[Cli]:
+    port = free_block(11)
+    overrides = plain_users("SASL_SSL", "node", "alice", "monitor") | extra | {
         "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512", "ottla.http.metrics.public": "false",
-        "listener.name.sasl_ssl.plain.connections.max.reauth.ms": _SESSION_MS,
     }
     command = [binary, "dev", "--secure", "--brokers=1", f"--port={port}", f"--http-port={port + 1}"]
     command += [f"--data-dir={directory}", *(f"--override={key}={value}" for key, value in overrides.items())]
@@ -121,12 +127,14 @@ def test_generated_credential_files_are_not_readable_by_others(admin: Cli) -> No
 
 
 @pytest.mark.full
-def test_the_client_reauthenticates_on_the_same_connection(admin: Cli) -> None:
+def test_the_client_reauthenticates_on_the_same_connection(binary: Path, tmp_path: Path) -> None:
     """With acks=0, a record that is sent on an expired session would be lost."""
-    admin.run("topic create renewed -p 1")
-    node = admin.login("node")
-    with node.start("produce renewed --acks=0", stdout=None, stdin=subprocess.PIPE, text=True) as producer:
-        for number in range(3):
-            print(number, file=producer.stdin, flush=True)
-            time.sleep(1.25 * _SESSION_MS / 1000)
-    assert admin.run("consume renewed --from-beginning --until-end").out.split() == ["0", "1", "2"]
+    short_sessions = {"listener.name.sasl_ssl.plain.connections.max.reauth.ms": str(_SESSION_MS)}
+    with _secure_dev(binary, tmp_path, short_sessions) as admin:
+        admin.run("topic create renewed -p 1")
+        node = admin.login("node")
+        with node.start("produce renewed --acks=0", stdout=None, stdin=subprocess.PIPE, text=True) as producer:
+            for number in range(3):
+                print(number, file=producer.stdin, flush=True)
+                time.sleep(1.25 * _SESSION_MS / 1000)
+        assert admin.run("consume renewed --from-beginning --until-end").out.split() == ["0", "1", "2"]
