@@ -51,6 +51,7 @@ mod session;
 mod signals;
 mod spellings;
 mod stray;
+mod terminal;
 mod text;
 mod time;
 mod topic;

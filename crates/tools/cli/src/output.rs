@@ -1,6 +1,6 @@
 //! Prints command results as tables or JSON.
 
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
@@ -8,12 +8,18 @@ use serde::Serialize;
 use crate::{
     arguments::Format,
     failure::{Exit, Failure, Outcome},
+    terminal::{escape, escape_json},
 };
 
-/// Writes text to standard output. Unlike `print!`, returns an error on a broken pipe.
+/// Writes text to standard output, escaped if that is a terminal. Unlike `print!`, returns an error
+/// on a broken pipe.
 pub(crate) fn print(text: &str) -> Outcome {
     let mut out = io::stdout().lock();
-    out.write_all(text.as_bytes())?;
+    if out.is_terminal() {
+        out.write_all(&escape(text.as_bytes()))?;
+    } else {
+        out.write_all(text.as_bytes())?;
+    }
     out.flush()?;
     Ok(())
 }
@@ -24,17 +30,9 @@ pub(crate) fn print_json(value: &impl Serialize) -> Outcome {
     print(&json_line(&text))
 }
 
-/// Appends a newline to `json`, and escapes U+007F to U+009F. JSON allows these control characters
-/// unescaped, but a terminal would interpret them.
+/// Appends a newline to `json`, and escapes the control characters that JSON allows unescaped.
 pub(crate) fn json_line(json: &str) -> String {
-    let mut line = String::with_capacity(json.len() + 1);
-    for character in json.chars() {
-        match character {
-            '\u{7f}'..='\u{9f}' => line.extend(["\\u", &format!("{:04x}", u32::from(character))]),
-            _ => line.push(character),
-        }
-    }
-    line + "\n"
+    String::from_utf8_lossy(&escape_json(json.as_bytes())).into_owned() + "\n"
 }
 
 /// A table with a header and aligned columns.

@@ -3,12 +3,10 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 pub(crate) use ottla_chaos::counted;
 
+use crate::terminal::is_control;
+
 /// Escapes newlines and other control characters, including those that reverse the rest of a line.
 pub(crate) fn one_line(text: &str) -> String {
-    let is_control = |character: char| {
-        character.is_control()
-            || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
     if !text.contains(is_control) {
         return text.to_owned();
     }
