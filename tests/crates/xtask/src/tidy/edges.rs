@@ -28,6 +28,7 @@ const FOLDER_ROWS: &[&[&str]] = &[
 const EDGES: &[(&str, &[&str])] = &[
     ("ottla-types", &[]),
     ("ottla-access", &[]),
+    ("ottla-text", &[]),
     ("ottla-stats", &["types"]),
     ("ottla-tasks", &["types"]),
     ("ottla-ledger", &[]),
