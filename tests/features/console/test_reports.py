@@ -70,7 +70,7 @@ def test_a_search_by_start_time_is_correct_with_unordered_timestamps(
     times = [1000, 9000, 2000, -1, 5000, 4999, 7000]
     fill(shared_cluster, "unordered", [dict(value=str(ms), timestamp=ms) for ms in times], batch_num_messages=2)
     for query in ({}, {"q": "000"}):
-        assert search(site, "unordered", **{"from": 5000}, **query) == ["7000", "5000", "9000"]
+        assert search(site, "unordered", **{"from": "1970-01-01 00:00:05"}, **query) == ["7000", "5000", "9000"]
     assert site.get("topics/unordered/messages", q="-1").texts(".record summary > :first-child") == ["no timestamp"]
 
 

@@ -100,7 +100,7 @@ fn translate_store_names(
         }
         if key.ends_with(".password") {
             // The error omits the file name, because users put the password there by mistake.
-            let password = std::fs::read_to_string(&setting.value).map_err(|error| {
+            let password = ottla_text::read_file(&setting.value).map_err(|error| {
                 ConfigError::without_value(key, format!("read the file in {SECRETS}: {error}"))
                     .at(&setting.origin)
             })?;

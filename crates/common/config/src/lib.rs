@@ -86,13 +86,10 @@ pub use listeners::{Listener, Listeners, address};
 pub use load::Loaded;
 pub use metrics::{MetricsConfig, NamePattern};
 pub use offset_reset::OffsetReset;
-pub use properties::{Property, parse_properties};
+pub use properties::{Property, parse_properties, read_properties_file};
 pub use providers::{ClientPropertiesError, ProviderError, client_properties};
 pub use quorum::{QuorumConfig, ZooKeeperConfig};
-pub use remote::{
-    Accepts, BACKUP_RETENTION_MS, ParseTimeError, RETENTION_HOLD, RemoteConfig, RestoreConfig,
-    parse_time,
-};
+pub use remote::{Accepts, BACKUP_RETENTION_MS, RETENTION_HOLD, RemoteConfig, RestoreConfig};
 pub use requested::RequestedUse;
 pub use roles::Roles;
 pub use safety::SafetyKey;

@@ -22,32 +22,12 @@ impl OffsetReset {
 /// Parses a non-negative ISO 8601 duration of the form `PnDTnHnMn.nS`.
 fn duration_ms(text: &str) -> Option<u64> {
     let text = text.to_ascii_uppercase();
-    let mut rest = text
-        .strip_prefix('P')
-        .filter(|_| !text.ends_with(['P', 'T']))?;
-    let mut total: u64 = 0;
-    for (unit, ms) in [
-        ('D', 86_400_000),
-        ('H', 3_600_000),
-        ('M', 60_000),
-        ('S', 1_000),
-    ] {
-        if unit == 'H' && !rest.is_empty() {
-            rest = rest.strip_prefix('T')?;
-        }
-        if let Some((number, tail)) = rest.split_once(unit) {
-            let fractional = number.split_once('.').filter(|_| unit == 'S');
-            let (whole, fraction) = fractional.unwrap_or((number, ""));
-            let nanos = format!("0{fraction:0<9}")
-                .parse::<u64>()
-                .ok()
-                .filter(|_| fraction.len() <= 9)?;
-            let whole = whole.parse::<u64>().ok()?.checked_mul(ms)?;
-            total = total.checked_add(whole)?.checked_add(nanos / 1_000_000)?;
-            rest = tail;
-        }
-    }
-    rest.is_empty().then_some(total)
+    // Java has no weeks, and fractions only of seconds.
+    let is_java = text.starts_with('P')
+        && !text.contains('W')
+        && (text.ends_with('S') || !text.contains(['.', ',']));
+    let duration = ottla_text::parse_duration(&text).ok().filter(|_| is_java)?;
+    duration.as_millis().try_into().ok()
 }
 
 #[cfg(test)]
@@ -64,6 +44,8 @@ mod tests {
             "P",
             "PT",
             "P1M",
+            "P1W",
+            "5m",
             "PT1D",
             "PT-1S",
             "PT1.5H",

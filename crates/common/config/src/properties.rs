@@ -1,5 +1,7 @@
-//! Parses UTF-8 `.properties` files with the `java-properties` crate, working around three inputs
-//! that it handles differently from Java (`tests/findings/java-properties-differs-from-java.sh`).
+//! Reads `.properties` files with the `java-properties` crate, working around three inputs that it
+//! handles differently from Java (`tests/findings/java-properties-differs-from-java.sh`).
+
+use std::{fs::File, io, path::Path};
 
 use java_properties::{LineContent, PropertiesError, PropertiesIter};
 
@@ -14,13 +16,22 @@ pub struct Property {
     pub value: String,
 }
 
+/// Returns the text of a properties file. Java reads such files as ISO-8859-1, so a comment may be
+/// invalid as UTF-8, and becomes an empty line.
+///
+/// # Errors
+/// The file cannot be read, or has invalid text in a key or value.
+pub fn read_properties_file(path: impl AsRef<Path>) -> io::Result<String> {
+    ottla_text::read_with(File::open(path)?, usize::MAX, without_invalid_comments)
+}
+
 /// Returns the entries of a properties file in order, including duplicate keys.
 ///
 /// # Errors
 /// Fails on a malformed Unicode escape in a key or value.
 pub fn parse_properties(text: &str) -> Result<Vec<Property>, PropertiesError> {
     // Add a newline, or the library drops a last line that ends in a backslash.
-    let text = decode_surrogate_pairs(text.trim_start_matches('\u{feff}')) + "\n";
+    let text = decode_surrogate_pairs(text) + "\n";
     let text = text.replace("\r\n", "\n");
     let lines: Vec<&str> = text.split(['\n', '\r']).collect();
     let is_comment = |number: usize| {
@@ -41,6 +52,25 @@ pub fn parse_properties(text: &str) -> Result<Vec<Property>, PropertiesError> {
         }
     }
     Ok(properties)
+}
+
+fn without_invalid_comments(bytes: Vec<u8>) -> Vec<u8> {
+    let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
+    let mut kept = Vec::new();
+    let mut is_continued = false;
+    for piece in bytes.split_inclusive(is_line_end) {
+        let length = piece.iter().position(is_line_end).unwrap_or(piece.len());
+        let (line, end) = piece.split_at(length);
+        let is_comment = !is_continued && matches!(line.trim_ascii_start(), [b'#' | b'!', ..]);
+        let is_end_of_crlf = piece == b"\n" && kept.ends_with(b"\r");
+        if !is_end_of_crlf {
+            let backslashes = line.iter().rev().take_while(|byte| **byte == b'\\');
+            is_continued = !is_comment && backslashes.count() % 2 == 1;
+        }
+        let is_dropped = is_comment && str::from_utf8(line).is_err();
+        kept.extend(if is_dropped { end } else { piece });
+    }
+    kept
 }
 
 /// Replaces each escaped UTF-16 surrogate pair, which the library rejects, with its character.
@@ -122,9 +152,36 @@ mod tests {
     #[test]
     fn files_are_utf8_and_comments_are_not_unescaped() {
         assert_eq!(
-            pairs("\u{feff}# C:\\users\r\na=\u{e9}\r ! \\u\n"),
+            pairs("# C:\\users\r\na=\u{e9}\r ! \\u\n"),
             vec![pair("a", "\u{e9}")]
         );
+    }
+
+    fn saved(bytes: &[u8]) -> io::Result<Vec<(String, String)>> {
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(&file, bytes)?;
+        Ok(pairs(&read_properties_file(&file)?))
+    }
+
+    #[test]
+    fn marks_line_ends_and_latin1_comments_do_not_change_the_entries() {
+        let utf16 = "\u{feff}a=\u{e9}\r\n".encode_utf16();
+        for bytes in [
+            &Vec::from_iter(utf16.flat_map(u16::to_le_bytes))[..],
+            b"\xef\xbb\xbfa=\xc3\xa9\n",
+            b"# Gr\xf6\xdfe\\\r\n ! \xe9\r\na=\xc3\xa9\r\n#\xe9",
+            b"# Gr\xf6\xdfe\ra=\xc3\xa9\r",
+        ] {
+            assert_eq!(saved(bytes).unwrap(), [pair("a", "\u{e9}")], "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn a_latin1_value_is_refused_with_its_line() {
+        for bytes in [&b"#\xe9\na=\xe9\n"[..], b"a=b\\\r\n  #\xe9\r\n"] {
+            let error = saved(bytes).unwrap_err().to_string();
+            assert!(error.starts_with("line 2: invalid UTF-8"), "{error}");
+        }
     }
 
     proptest! {

@@ -12,7 +12,10 @@ use std::{
 use java_properties::PropertiesError;
 
 use crate::{
-    error::ConfigError, properties::parse_properties, statics::StaticConfig, text::split_list,
+    error::ConfigError,
+    properties::{parse_properties, read_properties_file},
+    statics::StaticConfig,
+    text::split_list,
     unknown,
 };
 
@@ -135,11 +138,9 @@ impl<'a> Providers<'a> {
 
     fn lookup(&self, name: &str, location: &str) -> Result<String, ProviderError> {
         let (path, key) = location.split_once(':').unwrap_or(("", location));
-        let read = |path: &Path| {
-            std::fs::read_to_string(path).map_err(|error| ProviderError::Read {
-                path: path.to_owned(),
-                error,
-            })
+        let unreadable = |path: &Path, error| ProviderError::Read {
+            path: path.to_owned(),
+            error,
         };
         match self
             .by_name
@@ -147,11 +148,12 @@ impl<'a> Providers<'a> {
             .ok_or(ProviderError::UnknownProvider)?
         {
             Provider::File => {
-                let properties = parse_properties(&read(Path::new(path))?).map_err(|_| {
-                    ProviderError::NotProperties {
+                let text =
+                    read_properties_file(path).map_err(|error| unreadable(path.as_ref(), error))?;
+                let properties =
+                    parse_properties(&text).map_err(|_| ProviderError::NotProperties {
                         path: path.to_owned(),
-                    }
-                })?;
+                    })?;
                 let found = properties.into_iter().rfind(|property| property.key == key);
                 found
                     .map(|property| property.value)
@@ -160,9 +162,12 @@ impl<'a> Providers<'a> {
                         key: key.to_owned(),
                     })
             }
-            Provider::Directory => Ok(read(&Path::new(path).join(key))?
-                .trim_end_matches(['\r', '\n'])
-                .to_owned()),
+            Provider::Directory => {
+                let path = Path::new(path).join(key);
+                let text =
+                    ottla_text::read_file(&path).map_err(|error| unreadable(&path, error))?;
+                Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+            }
             Provider::Environment => {
                 let found = self.environment.iter().find(|(name, _)| name == key);
                 found.map(|(_, value)| value.clone()).ok_or_else(|| {

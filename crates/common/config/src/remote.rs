@@ -120,7 +120,7 @@ impl RemoteConfig {
             is_takeover,
             time: statics
                 .non_empty("ottla.restore.time")
-                .map(parse_time)
+                .map(|text| ottla_text::parse_time(text).map(WallClockMs))
                 .transpose()
                 .map_err(|reason| statics.error("ottla.restore.time", reason))?,
             accepts: match (
@@ -164,22 +164,6 @@ fn broker_ids(statics: &StaticConfig) -> Result<BTreeSet<BrokerId>, ConfigError>
     let ids = split_list(statics.value(KEY).unwrap_or_default()).map(id);
     ids.collect::<Option<_>>()
         .ok_or_else(|| statics.error(KEY, "must be a list of node ids"))
-}
-
-/// The error for a string that [`parse_time`] does not accept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("must be a time such as 2026-03-01T12:00:00Z, or milliseconds since the epoch")]
-pub struct ParseTimeError;
-
-/// Parses a time in RFC 3339, or in milliseconds since the epoch.
-///
-/// # Errors
-/// The text is in neither form.
-pub fn parse_time(text: &str) -> Result<WallClockMs, ParseTimeError> {
-    let dated =
-        || chrono::DateTime::parse_from_rfc3339(text.trim()).map(|time| time.timestamp_millis());
-    let ms = text.trim().parse().or_else(|_| dated());
-    ms.map(WallClockMs).map_err(|_| ParseTimeError)
 }
 
 impl fmt::Debug for RemoteConfig {

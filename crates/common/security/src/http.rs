@@ -213,7 +213,10 @@ impl Endpoint {
 
     async fn read(&self, request: request::Builder, body: String) -> Result<Bytes, HttpError> {
         let (uri, tls) = match self {
-            Endpoint::File(path) => return Ok(tokio::fs::read(path).await?.into()),
+            Endpoint::File(path) => {
+                let bytes = tokio::fs::read(path).await?;
+                return Ok(ottla_text::read(&bytes[..], usize::MAX)?.into());
+            }
             Endpoint::Http(uri, tls) => (uri, tls.clone()),
         };
         let request = request.header("accept", "application/json");

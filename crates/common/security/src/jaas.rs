@@ -136,7 +136,7 @@ fn parse_config(text: &str) -> Result<Vec<Module>, JaasError> {
 }
 
 fn read_section(path: &str, listener: Option<&str>) -> Result<Vec<Module>, JaasError> {
-    let text = std::fs::read_to_string(path).map_err(|error| JaasError::Read {
+    let text = ottla_text::read_file(path).map_err(|error| JaasError::Read {
         path: path.to_owned(),
         error,
     })?;

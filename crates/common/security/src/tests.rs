@@ -172,6 +172,36 @@ fn a_jaas_line_without_a_mechanism_defines_no_users() {
 }
 
 #[test]
+fn jaas_and_pem_files_may_have_a_byte_order_mark() {
+    let jaas = format!(
+        "KafkaServer {{\r\n{SECURITY}.plain.PlainLoginModule required user_a=\"\u{e9}\";\r\n}};"
+    );
+    let key = CertificateAuthority::generate_key_pem().unwrap();
+    let pem = CertificateAuthority::with_key("ca", &key)
+        .unwrap()
+        .certificate_pem();
+    let utf8 = |text: &str| format!("\u{feff}{text}").into_bytes();
+    let utf16 = |text: &str| {
+        let units = [0xfeff].into_iter().chain(text.encode_utf16());
+        Vec::from_iter(units.flat_map(u16::to_le_bytes))
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    for encode in [utf8, utf16] {
+        std::fs::write(path, encode(&jaas)).unwrap();
+        let settings = [("sasl.enabled.mechanisms", "PLAIN"), (JAAS_FILE, path)];
+        let listener = sasl_listener(&settings).unwrap();
+        let sasl = listener.sasl().unwrap();
+        let login = sasl.verify_password("a", "\u{e9}", &ScramUsers::default());
+        assert!(login.is_ok());
+
+        std::fs::write(path, encode(&pem)).unwrap();
+        let settings = [("security.protocol", "SSL"), ("ssl.ca.location", path)];
+        ClientSecurity::from_properties(&Properties::from_iter(settings)).unwrap();
+    }
+}
+
+#[test]
 fn the_scram_login_module_defines_no_users_of_plain() {
     let line = format!("{SECURITY}.scram.ScramLoginModule required user_a=secret;");
     let refused = sasl_listener(&[

@@ -5,6 +5,8 @@
 //! * Invalid text is an error that names its line. It is never replaced, and never quoted, because
 //!   the file may hold secrets.
 
+use ottla_workspace_hack as _;
+
 mod duration;
 mod file;
 mod time;

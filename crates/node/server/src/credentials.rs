@@ -144,7 +144,7 @@ fn read_or_create(path: &Path, initial: String) -> io::Result<String> {
     if !path.try_exists()? {
         write(path, &initial)?;
     }
-    Ok(fs::read_to_string(path)?.trim().to_owned())
+    Ok(ottla_text::read_file(path)?.trim().to_owned())
 }
 
 /// Atomically replaces a file, which only its owner can read.

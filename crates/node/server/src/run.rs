@@ -91,10 +91,8 @@ fn site() -> Site {
 
 fn read_config_file(path: PathBuf) -> Result<ConfigFile, ExitReason> {
     let name = path.display().to_string();
-    let bytes = std::fs::read(&path)
+    let text = ottla_config::read_properties_file(&path)
         .map_err(|error| ExitReason::Config(format!("read {name}: {error}")))?;
-    let text = String::from_utf8(bytes)
-        .map_err(|_| ExitReason::Config(format!("{name} is not UTF-8 text")))?;
     Ok(ConfigFile { name, text })
 }
 

@@ -119,11 +119,7 @@ fn fault(words: &[&str], kinds: &'static [Kind]) -> Result<Fault, String> {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let units = [("ms", 1.0), ("s", 1e3), ("m", 60e3), ("h", 3600e3)];
-    let parsed = units.iter().find_map(|(unit, millis)| {
-        let number: f64 = text.strip_suffix(unit)?.parse().ok()?;
-        Duration::try_from_secs_f64((number * millis).round() / 1e3).ok()
-    });
+    let parsed = ottla_text::parse_duration(text).ok();
     let parsed = parsed.filter(|duration| *duration <= DURATION_MAX);
     parsed.ok_or_else(|| format!("{text:?} is not a duration up to 24h, such as 500ms, 2.5s or 1m"))
 }
@@ -131,10 +127,15 @@ fn duration(text: &str) -> Result<Duration, String> {
 /// Writes rounds as a scenario that [`parse`] reads back.
 pub(crate) fn print(rounds: &[Round]) -> String {
     let lines = |round: &Round| match round.faults[..] {
-        [] => format!("wait {}s\n", round.wait.as_secs_f64()),
-        _ => format!("wait {}s\n{round}\n", round.wait.as_secs_f64()),
+        [] => format!("wait {}s\n", seconds(round.wait)),
+        _ => format!("wait {}s\n{round}\n", seconds(round.wait)),
     };
     rounds.iter().map(lines).collect()
+}
+
+/// Unlike `as_secs_f64`, which gives 1.1400000000000001, this has at most three decimals.
+fn seconds(duration: Duration) -> f64 {
+    duration.as_millis() as f64 / 1e3
 }
 
 /// Formats the round as a line of a scenario, without the preceding `wait` line.
@@ -143,13 +144,13 @@ impl fmt::Display for Round {
         for (index, fault) in self.faults.iter().enumerate() {
             let and = if index == 0 { "" } else { " and " };
             let name = fault.kind.name;
-            let seconds = fault.duration.as_secs_f64();
-            write!(f, "{and}{name} {} for {seconds}s", fault.target)?;
+            let duration = seconds(fault.duration);
+            write!(f, "{and}{name} {} for {duration}s", fault.target)?;
             if fault.latency != fault.kind.latency.unwrap_or_default() {
                 write!(f, " by {}ms", fault.latency.as_millis())?;
             }
             if !fault.after.is_zero() {
-                write!(f, " after {}s", fault.after.as_secs_f64())?;
+                write!(f, " after {}s", seconds(fault.after))?;
             }
             if let Some(cue) = fault.cue {
                 write!(f, " at {}", cue.name())?;
@@ -163,6 +164,13 @@ impl fmt::Display for Round {
 mod tests {
     use super::*;
     use crate::fault::KINDS;
+
+    #[test]
+    fn durations_are_printed_as_they_were_written() {
+        let text = "wait 1.14s\nkill 1 for 1.118s after 1.36s\n";
+        let (_, round) = parse(text, KINDS).unwrap().remove(0);
+        assert_eq!(print(&[round]), text);
+    }
 
     #[test]
     fn a_scenario_is_parsed_with_line_numbers_and_printed_in_normal_form() {

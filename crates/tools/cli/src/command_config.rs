@@ -5,7 +5,7 @@
 //! * An exported variable never redirects a profile to another cluster. `--profile` hides the
 //!   variables that locate a cluster, and `OTTLA_PROFILE` together with one of them is an error.
 
-use std::{env, fs, path::PathBuf};
+use std::{env, path::PathBuf};
 
 use clap::Args;
 use ottla_client::{ClientSecurity, Properties};
@@ -121,7 +121,7 @@ pub(crate) fn read_properties(
 }
 
 fn properties_text(path: Option<&PathBuf>, lines: &[String]) -> std::io::Result<String> {
-    let file = path.map(fs::read_to_string).transpose()?;
+    let file = path.map(ottla_config::read_properties_file).transpose()?;
     Ok(format!(
         "{}\n\n{}",
         file.unwrap_or_default(),

@@ -325,8 +325,7 @@ impl Candidate {
             Some("-") => Box::new(io::stdin()),
             _ => Box::new(File::open(&self.file)?),
         };
-        match io::read_to_string(source.take(SCHEMA_BYTES_MAX as u64 + 1))? {
-            text if text.len() > SCHEMA_BYTES_MAX => Err(io::ErrorKind::FileTooLarge.into()),
+        match ottla_text::read(source, SCHEMA_BYTES_MAX)? {
             text if text.trim().is_empty() => Err(io::Error::other("the schema is empty")),
             text => Ok(text),
         }

@@ -1,5 +1,7 @@
 //! `ottla user`: manages SCRAM users.
 
+use std::io::{self, BufRead as _, BufReader};
+
 use clap::{Args, Subcommand, ValueEnum};
 use ottla_types::ScramMechanism;
 use serde_json::json;
@@ -122,7 +124,8 @@ async fn list(session: &Session) -> Outcome {
 
 async fn set(session: &Session, user: &User, from_stdin: bool, iterations: u16) -> Outcome {
     let password = if from_stdin {
-        let line = std::io::stdin().lines().next().transpose()?;
+        let input = BufReader::new(ottla_text::unmarked(io::stdin()));
+        let line = input.lines().next().transpose()?;
         line.filter(|line| !line.is_empty())
             .ok_or_else(|| Failure::usage("the password is empty"))?
     } else {

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use chrono::{DateTime, NaiveDateTime};
+use jiff::Timestamp;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::error::PageError;
@@ -92,9 +92,9 @@ fn scaled(number: Option<i128>, units: [(i128, &str); 4], base: &str) -> String 
 
 /// Formats Unix milliseconds as a UTC time, or as a number if they are outside the calendar.
 pub(crate) fn time(ms: i64) -> String {
-    match DateTime::from_timestamp_millis(ms) {
-        Some(time) => time.format("%Y-%m-%d %H:%M:%S%.3f UTC").to_string(),
-        None => ms.to_string(),
+    match Timestamp::from_millisecond(ms) {
+        Ok(time) => time.strftime("%Y-%m-%d %H:%M:%S%.3f UTC").to_string(),
+        Err(_) => ms.to_string(),
     }
 }
 
@@ -120,19 +120,12 @@ pub(crate) fn has_segment(path: &str, number: usize, name: &str) -> bool {
 
 /// Parses Unix milliseconds, RFC 3339, or a UTC date with an optional time.
 pub(crate) fn parse_time(text: &str) -> Result<i64, PageError> {
-    let text = text.trim().trim_end_matches(" UTC").replace(' ', "T");
-    let utc = ["", ":00", "T00:00:00"]
-        .iter()
-        .find_map(|rest| format!("{text}{rest}").parse::<NaiveDateTime>().ok());
-    let time = utc.or_else(|| Some(DateTime::parse_from_rfc3339(&text).ok()?.naive_utc()));
-    match time
-        .map(|time| time.and_utc().timestamp_millis())
-        .or(text.parse().ok())
-    {
-        Some(ms @ 0..) => Ok(ms),
-        Some(_) | None => Err(PageError::bad_request(format!(
-            "\"{text}\" is not a time. Use 2026-01-31 14:30 (UTC), RFC 3339 or Unix milliseconds."
+    match ottla_text::parse_time(text) {
+        Ok(ms @ 0..) => Ok(ms),
+        Ok(_) => Err(PageError::bad_request(format!(
+            "\"{text}\" is before 1970."
         ))),
+        Err(error) => Err(PageError::bad_request(format!("{error}."))),
     }
 }
 
@@ -191,6 +184,14 @@ mod tests {
             [20, 90_000, 604_800_000].map(|n: i64| n.duration()),
             ["20 ms", "1.5 min", "7 d"]
         );
+    }
+
+    #[test]
+    fn a_time_is_read_as_it_is_shown() {
+        let shown = time(1_700_000_000_000);
+        assert_eq!(shown, "2023-11-14 22:13:20.000 UTC");
+        assert_eq!(parse_time(&shown).ok(), Some(1_700_000_000_000));
+        assert!(parse_time("1700000000").is_err());
     }
 
     #[test]

@@ -252,7 +252,7 @@ fn take_variable(unknown: &mut StaticConfig, key: &str) -> Result<Option<Setting
     else {
         return Ok(given.filter(is_set));
     };
-    let content = std::fs::read_to_string(&file.value).map_err(|error| {
+    let content = ottla_text::read_file(&file.value).map_err(|error| {
         ConfigError::without_value(key, format!("read the file: {error}")).at(&file.origin)
     })?;
     content.trim().clone_into(&mut file.value);

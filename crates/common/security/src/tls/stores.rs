@@ -3,6 +3,8 @@
 //! The format is detected from the contents and `ssl.*store.type` is not needed: `keytool` writes
 //! PKCS #12 even into files named `.jks`, and Java reads those with either type.
 
+use std::{fs::File, io::Read as _};
+
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use p12_keystore::{Pkcs12Archive, Pkcs12ImportPolicy};
 use rustls::{
@@ -181,7 +183,10 @@ pub(super) fn read_bytes(path: &str) -> Result<Vec<u8>, StoreError> {
     if !metadata.is_file() || !(1..=FILE_BYTES_MAX).contains(&metadata.len()) {
         return Err(StoreError::NotRegularFile);
     }
-    Ok(std::fs::read(path)?)
+    // No binary store starts with a byte-order mark.
+    let mut bytes = Vec::new();
+    ottla_text::unmarked(File::open(path)?).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn read_file(
@@ -190,6 +195,7 @@ fn read_file(
     key_password: Option<&str>,
 ) -> Result<Store, StoreError> {
     let bytes = read_bytes(path)?;
+    // PEM ignores the text outside its blocks, which may be in any encoding.
     let text = String::from_utf8_lossy(&bytes);
     if bytes.starts_with(&JKS_MAGIC) {
         read_jks(&bytes, password, key_password)

@@ -5,7 +5,7 @@
 //! not a stable interface. A call is one connection to a Unix socket, with one line of JSON each
 //! way: `["halt", [1, 2], "kill"]` gets `{"Ok": null}` or `{"Err": "reason"}`.
 
-use std::{collections::BTreeMap, fs, path::Path, path::PathBuf};
+use std::{collections::BTreeMap, path::Path, path::PathBuf};
 
 use async_trait::async_trait;
 use ottla_client::BrokerId;
@@ -60,8 +60,8 @@ impl Rig {
     /// The file cannot be read, or is not a valid description of a rig.
     pub fn read(path: &Path) -> Result<Rig> {
         let step = format!("read {}", path.display());
-        let text = fs::read(path).context(&step)?;
-        let described: Description = serde_json::from_slice(&text).context(&step)?;
+        let text = ottla_text::read_file(path).context(&step)?;
+        let described: Description = serde_json::from_str(&text).context(&step)?;
         let offered = described.faults.into_iter().map(|offer| Kind {
             name: offer.name.leak(),
             help: "",

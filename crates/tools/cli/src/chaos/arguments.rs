@@ -2,8 +2,8 @@
 
 use std::{
     ffi::OsString,
-    fs,
-    io::Read,
+    fs::File,
+    io::ErrorKind,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -74,8 +74,8 @@ The first Ctrl-C ends the faults and reports the result; a second Ctrl-C skips t
 
 Exit codes: 0 passed, 1 failed, 2 no verdict (also for invalid arguments and after Ctrl-C).";
 
-const SCENARIO_MIB_MAX: u64 = 1;
-const FEED_MIB_MAX: u64 = 64;
+const SCENARIO_MIB_MAX: usize = 1;
+const FEED_MIB_MAX: usize = 64;
 
 /// Arguments of `ottla chaos`.
 #[derive(Debug, Args)]
@@ -468,16 +468,11 @@ fn read_lines(path: &Path) -> Outcome<Vec<Bytes>> {
     Ok(lines)
 }
 
-fn read_text(path: &Path, mib_max: u64) -> Outcome<String> {
-    let mut text = String::new();
-    let mut file = fs::File::open(path)?.take(mib_max << 20);
-    file.read_to_string(&mut text)?;
-    if file.limit() == 0 {
-        return Err(Failure::usage(format!(
-            "it must be smaller than {mib_max} MiB"
-        )));
-    }
-    Ok(text)
+fn read_text(path: &Path, mib_max: usize) -> Outcome<String> {
+    ottla_text::read(File::open(path)?, (mib_max << 20) - 1).map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => Failure::usage(format!("it must be smaller than {mib_max} MiB")),
+        _ => error.into(),
+    })
 }
 
 fn read_scenario(path: &Path, nodes: &Nodes) -> Outcome<Faults> {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use ottla_client::{IsolationLevel, OffsetSpec, TopicPartition};
+use ottla_text::TimeError;
 
 use super::{
     connection::Settings,
@@ -91,7 +92,13 @@ fn spec(time: &str) -> Result<OffsetSpec> {
         "earliest-local" | "-4" => OffsetSpec::EarliestLocal,
         "latest-tiered" | "-5" => OffsetSpec::LatestTiered,
         _ => match time.parse() {
-            Ok(timestamp) if timestamp >= 0 => OffsetSpec::Timestamp(timestamp),
+            Ok(timestamp) if timestamp >= 0 => match ottla_text::parse_time(time) {
+                Err(error @ TimeError::WrongUnit { .. }) => {
+                    return Err(Error::Usage(error.to_string()));
+                }
+                // Scripts for Kafka pass numbers such as 1 for "the first record".
+                Ok(_) | Err(_) => OffsetSpec::Timestamp(timestamp),
+            },
             _ => {
                 return Err(Error::Usage(format!(
                     "Malformed or unsupported time argument {time}."

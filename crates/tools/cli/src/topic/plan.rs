@@ -1,7 +1,7 @@
 //! Writes and reads reassignment plans in the JSON format of
 //! `kafka-reassign-partitions.sh`.
 
-use std::{collections::BTreeMap, fs::File, io::Read as _, path::Path};
+use std::{collections::BTreeMap, fs::File, path::Path};
 
 use ottla_client::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::failure::{Failure, Outcome};
 
 /// Maximum size of a plan file; enough for about a million partitions.
-const PLAN_BYTES_MAX: u64 = 128 << 20;
+const PLAN_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Deserialize, Serialize)]
 struct Plan {
-    version: i32,
+    version: Option<i32>,
     partitions: Vec<Placement>,
 }
 
@@ -28,7 +28,7 @@ struct Placement {
 
 pub(crate) fn encode(placements: &BTreeMap<TopicPartition, Vec<BrokerId>>) -> Outcome<String> {
     let plan = Plan {
-        version: 1,
+        version: Some(1),
         partitions: placements
             .iter()
             .map(|(partition, replicas)| Placement {
@@ -48,11 +48,8 @@ pub(crate) fn read(path: &Path) -> Outcome<Vec<(TopicPartition, Vec<BrokerId>)>>
     let context = |error: std::io::Error| {
         Failure::usage(error.to_string()).context(format!("read {}", path.display()))
     };
-    let mut text = String::new();
     let file = File::open(path).map_err(context)?;
-    file.take(PLAN_BYTES_MAX)
-        .read_to_string(&mut text)
-        .map_err(context)?;
+    let text = ottla_text::read(file, PLAN_BYTES_MAX).map_err(context)?;
     decode(&text).map_err(|failure| failure.context(path.display()))
 }
 
@@ -61,11 +58,8 @@ fn decode(text: &str) -> Outcome<Vec<(TopicPartition, Vec<BrokerId>)>> {
         Failure::usage(format!("invalid reassignment plan: {error}"))
             .hint("`ottla topic reassign plan TOPIC` prints one")
     })?;
-    if plan.version != 1 {
-        return Err(Failure::usage(format!(
-            "unknown plan version {}",
-            plan.version
-        )));
+    if let Some(version) = plan.version.filter(|version| *version != 1) {
+        return Err(Failure::usage(format!("unknown plan version {version}")));
     }
     let placements = plan.partitions.into_iter().map(|placement| {
         let partition = TopicPartition::new(placement.topic, placement.partition);
@@ -102,6 +96,8 @@ mod tests {
         let kafka = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2],
             "log_dirs":["any","any"]}]}"#;
         assert_eq!(decode(kafka).unwrap().len(), 1);
+        let unversioned = kafka.replace(r#""version":1,"#, "");
+        assert_eq!(decode(&unversioned).unwrap(), decode(kafka).unwrap());
         for invalid in [
             "",
             "{}",

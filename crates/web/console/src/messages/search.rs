@@ -85,8 +85,7 @@ impl Search {
         Ok(times)
     }
 
-    /// Returns how `to` was understood, or `None` if it is empty. A year or a time in Unix seconds
-    /// is a valid number of milliseconds in 1970, so an empty result shows this time.
+    /// Returns `to` in UTC, or `None` if it is empty.
     pub(super) fn end_time(&self) -> Option<String> {
         parse_time(&self.to).ok().map(format::time)
     }

@@ -57,7 +57,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     // Checks replica snapshots from the simulator or from `ottla cluster debug-check`.
     ("ottla-invariants", &["types", "records"]),
-    ("ottla-security", &["ledger", "types"]),
+    ("ottla-security", &["ledger", "text", "types"]),
     ("ottla-storage", &["types", "format", "mutants", "records"]),
     // One replica knows neither the metadata, the bucket nor a runtime
     // (docs/internals/replication.md#replica-policy).
@@ -80,7 +80,10 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("ottla-wire", &["types", "records"]),
-    ("ottla-config", &["types", "security", "access", "records"]),
+    (
+        "ottla-config",
+        &["types", "text", "security", "access", "records"],
+    ),
     ("ottla-events", &["ledger", "types", "metadata"]),
     (
         "ottla-bucket",
@@ -207,7 +210,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-console",
         &[
             "tasks", "budget", "ledger", "access", "schema", "client", "registry", "metadata",
-            "records", "search", "security", "stats",
+            "records", "search", "security", "stats", "text",
         ],
     ),
     // Checks operation histories independently of the implementation.
@@ -215,7 +218,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-chaos",
         &[
-            "client", "config", "mutants", "records", "security", "verifier", "wire",
+            "client", "config", "mutants", "records", "security", "text", "verifier", "wire",
         ],
     ),
     (
@@ -309,6 +312,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "access",
             "rpc",
             "client",
+            "text",
             "console",
             "bucket",
             "remote",
@@ -324,6 +328,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "storage",
             "wire",
             "invariants",
+            "text",
             "client",
             "bench",
             "chaos",

@@ -120,7 +120,7 @@ pub(super) async fn configuration(docker: &Docker, container: &Container) -> Res
         docker
             .run(&["cp", "--follow-link", &from, &copy.to_string_lossy()])
             .await?;
-        let text = std::fs::read_to_string(copy).context(format_args!("read {from}"))?;
+        let text = ottla_config::read_properties_file(copy).context(format_args!("read {from}"))?;
         sources.file = Some(ConfigFile { name, text });
     }
     let step = format!("read the configuration of {}", container.name());
