@@ -67,7 +67,7 @@ def test_an_invalid_offset_reset_changes_no_group(scripts: Scripts) -> None:
     assert "no committed offset" in error
     # What --export prints for a group with line breaks in its name.
     (scripts.directory / "plan.csv").write_text('"other,reset,0,0\nfirst,reset,0,3\nother",reset,0,0\n')
-    assert "is not [GROUP,]TOPIC" in scripts.run(f"{reset} --all-groups --from-file $D/plan.csv", code=1)
+    assert "No reset plan for group first" in scripts.run(f"{reset} --group first --from-file $D/plan.csv", code=1)
     assert scripts.run("consumer-groups --describe --group first").splitlines()[2].split()[3] == "1"
 
 

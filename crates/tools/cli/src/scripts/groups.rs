@@ -4,6 +4,7 @@ mod delete;
 mod describe;
 mod lookup;
 mod reset;
+mod reset_file;
 
 use std::time::Duration;
 

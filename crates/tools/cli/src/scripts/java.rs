@@ -71,10 +71,6 @@ pub(super) fn is_true(value: &str) -> bool {
     value.trim().eq_ignore_ascii_case("true")
 }
 
-pub(super) fn read_file(path: &str) -> Result<String> {
-    std::fs::read_to_string(path).map_err(|error| Error::Usage(format!("{path}: {error}")))
-}
-
 /// Reads the properties file of the option `file`, overridden by the values of the option `pairs`.
 /// Values keep their spaces, which may be separators.
 pub(super) fn properties(
@@ -84,8 +80,9 @@ pub(super) fn properties(
 ) -> Result<BTreeMap<String, String>> {
     let mut properties = BTreeMap::new();
     if let Some(path) = options.value(file) {
-        let parsed = ottla_config::parse_properties(&read_file(path)?);
-        let parsed = parsed.map_err(|error| Error::Usage(format!("{path}: {error}")))?;
+        let invalid = |error: &dyn std::error::Error| Error::Usage(format!("{path}: {error}"));
+        let text = ottla_config::read_properties_file(path).map_err(|error| invalid(&error))?;
+        let parsed = ottla_config::parse_properties(&text).map_err(|error| invalid(&error))?;
         properties.extend(parsed.into_iter().map(|entry| (entry.key, entry.value)));
     }
     let pairs = options.pairs(pairs).into_iter();

@@ -6,13 +6,17 @@ use ottla_client::{
     BrokerError, CommittedOffset, ErrorCode, GroupState, ResetTarget, TopicPartition,
 };
 
-use super::lookup::{consumer_group, slices};
+use super::{
+    lookup::{consumer_group, slices},
+    reset_file::{self, Offsets},
+};
 use crate::{
     clock::wall_clock_ms,
     failure::Exit,
+    items::TopicSlice,
     scripts::{
         error::{Error, Result},
-        java::{read_file, say, table},
+        java::{say, table},
         options::Options,
     },
     session::Session,
@@ -30,8 +34,6 @@ pub(super) const TARGETS: [&str; 8] = [
     "shift-by",
     "from-file",
 ];
-
-type Offsets = BTreeMap<TopicPartition, Option<i64>>;
 
 enum Target {
     /// The same target for the partitions of `--topic` or `--all-topics`.
@@ -112,9 +114,7 @@ async fn commit(
 fn print(options: &Options, groups: &[String], rows: &[Vec<String>]) -> Result {
     if options.has("export") {
         let first = usize::from(options.values("group").len() == 1);
-        let lines = rows.iter().map(|row| {
-            Vec::from_iter(row[first..].iter().map(|cell| quoted(cell))).join(",") + "\n"
-        });
+        let lines = rows.iter().map(|row| reset_file::line(&row[first..]));
         say(&String::from_iter(lines))?;
     } else if groups.is_empty() {
         say("")?;
@@ -138,7 +138,10 @@ fn target(options: &Options) -> Result<Target> {
     let option = options.one_of(&TARGETS)?;
     let text = options.value(option).unwrap_or_default();
     if option == "from-file" {
-        return read_plans(text, &options.values("group")).map(Target::File);
+        let file = ottla_text::read_file(text).map_err(|error| error.to_string());
+        let plans = file.and_then(|file| reset_file::parse(&file, &options.values("group")));
+        let plans = plans.map_err(|error| Error::Usage(format!("{text}: {error}")))?;
+        return Ok(Target::File(plans));
     }
     options.only_with(&[option], &["topic", "all-topics"])?;
     let invalid = || Error::Usage(format!("Cannot parse argument '{text}' of option {option}"));
@@ -171,10 +174,11 @@ async fn plan(
     let (current, reset) = match target {
         // Treat the file's offsets as the current offsets, which `Current` clamps to the log's
         // range.
-        Target::File(plans) => (
-            plans.get(group).cloned().unwrap_or_default(),
-            ResetTarget::Current,
-        ),
+        Target::File(plans) => {
+            let offsets = plans.get(group).cloned().unwrap_or_default();
+            existing(session, &slices_of(&offsets)).await?;
+            (offsets, ResetTarget::Current)
+        }
         Target::Selected(reset) => (selected(options, session, group).await?, *reset),
     };
     let keeps_current = matches!(target, Target::Selected(ResetTarget::Current));
@@ -214,14 +218,7 @@ async fn selected(options: &Options, session: &Session, group: &str) -> Result<O
     let partitions = if options.has("all-topics") {
         committed.keys().cloned().collect()
     } else {
-        partitions_of(session, &slices(options)?)
-            .await
-            .map_err(|failure| match failure.exit {
-                Exit::NotFound => {
-                    Error::of_code(ErrorCode::UnknownTopicOrPartition, failure.message)
-                }
-                _ => failure.into(),
-            })?
+        existing(session, &slices(options)?).await?
     };
     let offset = |key: &TopicPartition| committed.get(key).map(|committed| committed.offset);
     Ok(partitions
@@ -230,59 +227,20 @@ async fn selected(options: &Options, session: &Session, group: &str) -> Result<O
         .collect())
 }
 
-/// Quotes a CSV field in the same cases as Kafka's tool, so that `--export` has identical output.
-fn quoted(cell: &str) -> String {
-    if cell.len() > 24 || cell.contains(|character| character <= ',') {
-        return format!("\"{}\"", cell.replace('"', "\"\""));
-    }
-    cell.to_owned()
+/// Checks that the selected topics and partitions exist, and returns the partitions.
+async fn existing(session: &Session, slices: &[TopicSlice]) -> Result<Vec<TopicPartition>> {
+    let partitions = partitions_of(session, slices).await;
+    partitions.map_err(|failure| match failure.exit {
+        Exit::NotFound => Error::of_code(ErrorCode::UnknownTopicOrPartition, failure.message),
+        _ => failure.into(),
+    })
 }
 
-fn unquoted(cell: &str) -> String {
-    let inner = cell
-        .strip_prefix('"')
-        .and_then(|rest| rest.strip_suffix('"'));
-    inner.map_or(cell.to_owned(), |inner| inner.replace("\"\"", "\""))
-}
-
-/// Reads lines of `GROUP,TOPIC,PARTITION,OFFSET`. For a single `--group`, the first field is
-/// optional.
-fn read_plans(path: &str, groups: &[&str]) -> Result<BTreeMap<String, Offsets>> {
-    let mut plans = BTreeMap::<String, Offsets>::new();
-    for line in read_file(path)?
-        .lines()
-        .filter(|line| !line.trim().is_empty())
-    {
-        let invalid = || {
-            Error::Usage(format!(
-                "{path}: '{line}' is not [GROUP,]TOPIC,PARTITION,OFFSET"
-            ))
-        };
-        // Refuse unbalanced quotes. Otherwise a quoted group name with a line break could be
-        // misread as lines that reset other groups.
-        if line.matches('"').count() % 2 == 1 {
-            return Err(invalid());
-        }
-        // Only a group's name can contain commas.
-        let (group, topic, partition, offset) =
-            match (&Vec::from_iter(line.rsplitn(4, ','))[..], groups) {
-                (&[offset, partition, topic, group], _) => {
-                    (unquoted(group), topic, partition, offset)
-                }
-                (&[offset, partition, topic], &[group]) => {
-                    (group.to_owned(), topic, partition, offset)
-                }
-                _ => return Err(invalid()),
-            };
-        let key = TopicPartition::new(
-            unquoted(topic),
-            partition.trim().parse().map_err(|_| invalid())?,
-        );
-        let offset = offset.trim().parse().ok().filter(|offset| *offset >= 0);
-        plans
-            .entry(group)
-            .or_default()
-            .insert(key, Some(offset.ok_or_else(invalid)?));
-    }
-    Ok(plans)
+fn slices_of(offsets: &Offsets) -> Vec<TopicSlice> {
+    let keys = Vec::from_iter(offsets.keys());
+    let topics = keys.chunk_by(|left, right| left.topic == right.topic);
+    Vec::from_iter(topics.map(|keys| TopicSlice {
+        topic: keys[0].topic.to_string(),
+        partitions: Some(keys.iter().map(|key| key.partition).collect()),
+    }))
 }
