@@ -11,7 +11,7 @@ from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from fastavro.read import SchemaResolutionError
 
 from features.schemas import records
-from features.schemas.avro_pairs import Generator, values
+from features.schemas.avro_pairs import SAMPLES, Generator, values
 from features.schemas.differential import Registry
 from harness.cli import Cli
 from harness.ottla import OttlaProcesses
@@ -73,6 +73,17 @@ def test_a_promotion_is_refused_exactly_if_it_alters_a_value(node: OttlaProcesse
         assert rules == ({VALUE_CHANGED} if is_altered else set()), (writer, reader)
 
 
+def without_branch_names(value: object) -> object:
+    """fastavro reads every union value bare. No generated field or map key is named like a branch."""
+    if isinstance(value, list):
+        return [without_branch_names(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    members = {key: without_branch_names(member) for key, member in value.items() if key != "@type"}
+    named = [key for key in members if key in SAMPLES or key == "map" or key.startswith("a.")]
+    return members[named[0]] if named else members
+
+
 def test_decoding_matches_fastavro(cli: Cli, client: SchemaRegistryClient) -> None:
     written, expected = [], []
     for seed in range(40):
@@ -84,4 +95,4 @@ def test_decoding_matches_fastavro(cli: Cli, client: SchemaRegistryClient) -> No
     records.create(cli, "generated")
     records.write(cli, "generated", written)
     as_json = json.dumps(expected, default=lambda data: data.decode("latin-1"))
-    assert records.decoded(cli, "generated") == json.loads(as_json)
+    assert without_branch_names(records.decoded(cli, "generated")) == json.loads(as_json)

@@ -2,6 +2,7 @@
 
 import base64
 import importlib
+import json
 import pkgutil
 
 import pytest
@@ -78,9 +79,10 @@ def test_a_nested_protobuf_message_round_trips_between_confluents_serializer_and
     records.create(cli, "peers")
     records.write(cli, "peers", [ProtobufSerializer(type(peer), client)(peer, context)])
     expected = {"ip": "", "port": peer.port, "labels": {"a": "é"}, "principal": "", "region_code": ""}
-    assert records.decoded(cli, "peers") == [expected]
-    encoding = ["--value-schema", "peers-value", "--value-message", "AttributeContext.Peer"]
-    cli.run("produce peers", *encoding, stdin=records.consume(cli, "peers", "--decode"))
-    theirs, ours = records.read(cli, "peers")
-    assert ours == theirs
+    assert records.decoded(cli, "peers") == [{"@type": peer.DESCRIPTOR.full_name} | expected]
+    produce = "produce peers --value-schema peers-value"
+    cli.run(produce, stdin=records.consume(cli, "peers", "--decode"))
+    cli.run(produce, "--value-message", "AttributeContext.Peer", stdin=json.dumps(expected))
+    theirs, copied, ours = records.read(cli, "peers")
+    assert ours == copied == theirs
     assert ProtobufDeserializer(type(peer), schema_registry_client=client)(ours, context) == peer

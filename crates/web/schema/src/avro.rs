@@ -8,7 +8,9 @@ mod meaning;
 mod parse;
 mod print;
 mod read;
+mod temporal;
 mod types;
+mod union;
 
 pub(crate) use compare::compare;
 pub(crate) use defaults::check_defaults;

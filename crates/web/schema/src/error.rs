@@ -76,6 +76,11 @@ pub(crate) fn too_deep() -> Box<PayloadError> {
     mismatch("the value is nested too deeply")
 }
 
+#[cold]
+pub(crate) fn too_large() -> Box<PayloadError> {
+    mismatch("the value is too large to convert to JSON")
+}
+
 pub(crate) fn write_located(out: &mut fmt::Formatter<'_>, path: &str, reason: &str) -> fmt::Result {
     match path {
         "" => out.write_str(reason),

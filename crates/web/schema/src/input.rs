@@ -24,8 +24,7 @@ impl<'a> Input<'a> {
 
     #[inline]
     pub(crate) fn zigzag(&mut self) -> PayloadResult<i64> {
-        let value = self.varint()?;
-        Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
+        self.varint().map(unzigzag)
     }
 
     /// Reads a zigzag varint that must not be negative.
@@ -52,12 +51,27 @@ impl<'a> Input<'a> {
     }
 }
 
-#[inline]
-pub(crate) fn check_utf8(bytes: &[u8]) -> PayloadResult {
-    if bytes.is_ascii() || str::from_utf8(bytes).is_ok() {
-        return Ok(());
+/// Whether strings must be UTF-8. Validation requires it. The JSON form does not, so that one such
+/// string does not hide the other fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Utf8 {
+    Required,
+    Optional,
+}
+
+impl Utf8 {
+    #[inline]
+    pub(crate) fn check(self, bytes: &[u8]) -> PayloadResult {
+        if self == Self::Optional || bytes.is_ascii() || str::from_utf8(bytes).is_ok() {
+            return Ok(());
+        }
+        Err(mismatch("the string is not valid UTF-8"))
     }
-    Err(mismatch("the string is not valid UTF-8"))
+}
+
+#[inline]
+pub(crate) fn unzigzag(bits: u64) -> i64 {
+    (bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()
 }
 
 pub(crate) fn put_zigzag(value: i64, out: &mut Vec<u8>) {

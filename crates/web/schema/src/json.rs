@@ -1,13 +1,22 @@
 //! A JSON tree that keeps member order and the digits of numbers, unlike `serde_json::Value`.
 
-use std::fmt;
+use std::fmt::{self, Display};
+use std::str::FromStr;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD_NO_PAD;
 use indexmap::IndexMap;
-use serde::Serialize;
-use serde::de::Error as _;
+use serde::de::{Error as _, MapAccess, Visitor};
+use serde::{Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::limits::DEPTH_MAX;
+use crate::error::{PayloadError, PayloadResult, mismatch};
+use crate::limits::{DEPTH_MAX, FORM_DEPTH_MAX};
+
+/// The member that names an Avro record or a Protobuf message.
+pub(crate) const TYPE_KEY: &str = "@type";
+/// The member that holds the bytes of a value which its type's usual form cannot show.
+pub(crate) const BYTES_KEY: &str = "@base64";
 
 pub(crate) type Object = IndexMap<String, Json>;
 
@@ -30,10 +39,17 @@ impl Json {
 
     pub(crate) fn parse_nested(text: &[u8], depth_max: usize) -> serde_json::Result<Self> {
         check_depth(text, depth_max)?;
-        Self::from_raw(serde_json::from_slice(text)?)
+        Self::from_raw(serde_json::from_slice(text)?, RepeatedKeys::KeepLast)
     }
 
-    fn from_raw(raw: &RawValue) -> serde_json::Result<Self> {
+    /// Parses the JSON form of an Avro or Protobuf payload.
+    pub(crate) fn parse_form(text: &str) -> PayloadResult<Self> {
+        check_depth(text.as_bytes(), FORM_DEPTH_MAX)
+            .and_then(|()| Self::from_raw(serde_json::from_str(text)?, RepeatedKeys::Refuse))
+            .map_err(mismatch)
+    }
+
+    fn from_raw(raw: &RawValue, repeated: RepeatedKeys) -> serde_json::Result<Self> {
         let text = raw.get();
         Ok(match text.as_bytes().first() {
             Some(b'n') => Self::Null,
@@ -44,15 +60,16 @@ impl Json {
                 Self::Array(
                     items
                         .into_iter()
-                        .map(Self::from_raw)
+                        .map(|item| Self::from_raw(item, repeated))
                         .collect::<Result<_, _>>()?,
                 )
             }
             Some(b'{') => {
-                let members: IndexMap<String, &RawValue> = serde_json::from_str(text)?;
+                let members =
+                    serde_json::Deserializer::from_str(text).deserialize_map(repeated)??;
                 let mut object = Object::with_capacity(members.len());
                 for (key, value) in members {
-                    object.insert(key, Self::from_raw(value)?);
+                    object.insert(key, Self::from_raw(value, repeated)?);
                 }
                 object.into()
             }
@@ -68,11 +85,73 @@ impl Json {
     }
 
     /// The value as a `T`, if it is a number in the range of `T`.
-    pub(crate) fn number<T: std::str::FromStr>(&self) -> Option<T> {
+    pub(crate) fn number<T: FromStr>(&self) -> Option<T> {
         match self {
             Self::Number(number) => number.get().parse().ok(),
             _ => None,
         }
+    }
+
+    /// The text of a number or a string.
+    pub(crate) fn text(&self) -> Option<&str> {
+        match self {
+            Self::Number(number) => Some(number.get()),
+            _ => self.as_str(),
+        }
+    }
+
+    /// A number or a string as the nearest `T`. Only a name gives a value that is not finite.
+    pub(crate) fn float<T: FromStr + Into<f64> + Copy>(&self) -> Option<T> {
+        let text = self.text()?;
+        let value: T = text.parse().ok()?;
+        (value.into().is_finite() || is_float_name(text)).then_some(value)
+    }
+
+    /// Decodes a string in either base64 alphabet, with or without padding.
+    pub(crate) fn base64(&self) -> PayloadResult<Vec<u8>> {
+        let text = self.as_str().ok_or_else(|| self.expected("base64"))?;
+        let standard = text
+            .trim_end_matches('=')
+            .replace('-', "+")
+            .replace('_', "/");
+        let decoded = BASE64_STANDARD_NO_PAD.decode(standard);
+        decoded.map_err(|error| mismatch(format!("invalid base64: {error}")))
+    }
+
+    /// The bytes of an object whose only key is [`BYTES_KEY`].
+    pub(crate) fn escaped_bytes(&self) -> Option<PayloadResult<Vec<u8>>> {
+        let (key, value) = self.sole_member()?;
+        (key == BYTES_KEY).then(|| value.base64())
+    }
+
+    pub(crate) fn member(&self, key: &str) -> Option<&Self> {
+        match self {
+            Self::Object(object) => object.get(key),
+            _ => None,
+        }
+    }
+
+    /// The member of an object that has exactly one.
+    pub(crate) fn sole_member(&self) -> Option<(&str, &Self)> {
+        match self {
+            Self::Object(object) if object.len() == 1 => {
+                object.first().map(|(key, value)| (key.as_str(), value))
+            }
+            _ => None,
+        }
+    }
+
+    /// The error for this value in the place of a `wanted` one.
+    pub(crate) fn expected(&self, wanted: impl Display) -> Box<PayloadError> {
+        let found = match self {
+            Self::Null => "null",
+            Self::Bool(_) => "a boolean",
+            Self::Number(number) => number.get(),
+            Self::String(_) => "a string",
+            Self::Array(_) => "an array",
+            Self::Object(_) => "an object",
+        };
+        mismatch(format!("expected {wanted}, found {found}"))
     }
 
     /// Sorts the members of all objects by key.
@@ -85,6 +164,38 @@ impl Json {
             }
             _ => {}
         }
+    }
+}
+
+/// Reads the members of one object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RepeatedKeys {
+    KeepLast,
+    Refuse,
+}
+
+impl<'de> Visitor<'de> for RepeatedKeys {
+    /// A refusal is a value, because serde would add a position within the object to an error.
+    type Value = serde_json::Result<IndexMap<String, &'de RawValue>>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Self::Value, A::Error> {
+        let mut members = IndexMap::new();
+        let mut refused = None;
+        while let Some((key, value)) = access.next_entry()? {
+            if let (index, Some(_)) = members.insert_full(key, value) {
+                refused = (self == Self::Refuse).then_some(index);
+            }
+        }
+        Ok(match refused.and_then(|index| members.get_index(index)) {
+            Some((key, _)) => Err(serde_json::Error::custom(format!(
+                "the key {key:?} is repeated"
+            ))),
+            None => Ok(members),
+        })
     }
 }
 
@@ -116,10 +227,29 @@ impl From<Object> for Json {
     }
 }
 
-impl fmt::Display for Json {
+impl Display for Json {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
     }
+}
+
+/// Whether `text` is the string that stands for a float that is not finite.
+pub(crate) fn is_float_name(text: &str) -> bool {
+    matches!(text, "NaN" | "Infinity" | "-Infinity")
+}
+
+/// Checks a JSON text, and removes the whitespace between its tokens. Nothing else changes.
+pub(crate) fn compact(text: &[u8]) -> serde_json::Result<String> {
+    check_depth(text, DEPTH_MAX)?;
+    let mut compact = serde_json::from_slice::<&RawValue>(text)?.get().to_owned();
+    let mut in_string = false;
+    let mut is_escaped = false;
+    compact.retain(|each| {
+        in_string ^= each == '"' && !is_escaped;
+        is_escaped = each == '\\' && !is_escaped;
+        in_string || !each.is_ascii_whitespace()
+    });
+    Ok(compact)
 }
 
 /// Fails if arrays and objects in `text` are nested more than `limit` levels deep.

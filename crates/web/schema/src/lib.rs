@@ -16,6 +16,8 @@
 //! * No I/O: imports and `$ref`s resolve to the given [`Reference`]s or to built-in files.
 //! * Size and nesting limits are checked before a library parses the input.
 //! * Parsing a canonical text yields the same canonical text.
+//! * Encoding the JSON of a payload gives the same value, apart from unknown Protobuf fields. It
+//!   gives the same bytes if the payload was in the usual encoding. Both steps are deterministic.
 
 mod avro;
 mod compatibility;
@@ -27,11 +29,14 @@ mod json;
 mod json_schema;
 mod limits;
 mod logical;
+mod number;
+mod output;
 mod protobuf;
 mod schema;
 mod source;
 #[cfg(test)]
 mod tests;
+mod time;
 
 pub use compatibility::{Incompatibility, Policy};
 pub use error::{PayloadError, SchemaError};

@@ -7,6 +7,9 @@ pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 pub const REFERENCES_MAX: usize = 256;
 /// The maximum nesting depth of a JSON text or a payload.
 pub(crate) const DEPTH_MAX: usize = 64;
+/// The maximum nesting depth of the JSON form of an Avro or Protobuf payload. Lists and the names of
+/// branches add up to two levels to each of the payload's.
+pub(crate) const FORM_DEPTH_MAX: usize = 3 * DEPTH_MAX;
 /// The maximum nesting depth of an Avro schema's JSON. A nullable record takes four levels.
 pub(crate) const AVRO_DEPTH_MAX: usize = 4 * DEPTH_MAX;
 /// The maximum length of a fully qualified name. It is limited because every nested definition

@@ -1,9 +1,10 @@
 //! Protocol Buffers. [`compile`] parses a file, resolves its names, and rewrites ("lowers") it for
-//! prost-reflect, which checks field numbers and converts payloads to and from JSON.
+//! prost-reflect, which checks field numbers. Payloads are read and written with a table of [`Messages`].
 
 mod compare;
 mod compile;
 mod descriptor;
+mod from_json;
 mod guard;
 mod imports;
 mod literal;
@@ -12,16 +13,18 @@ mod messages;
 mod options;
 mod parse;
 mod print;
+mod scalar;
 mod symbols;
 mod to_json;
 mod tokens;
 mod validate;
 mod values;
+mod well_known;
+mod wire;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use prost::Message;
-use prost_reflect::DynamicMessage;
 
 use self::compile::{Compiled, compile};
 use self::messages::Messages;
@@ -29,22 +32,18 @@ use self::print::{Style, print};
 use crate::compatibility::Incompatibility;
 use crate::error::{PayloadResult, SchemaError, mismatch};
 use crate::framing::Frame;
-use crate::json::check_depth;
-use crate::limits::DEPTH_MAX;
+use crate::input::Utf8;
+use crate::json::Json;
+use crate::limits::OUTPUT_BYTES_MAX;
 use crate::source::Reference;
 
-/// Limits on conversion to JSON, which builds a tree that is much larger than the payload.
-const DECODED_BYTES_MAX: usize = 1 << 20;
-const DECODED_MESSAGES_MAX: usize = 1 << 17;
+/// The longest text that is converted. It may have the whitespace that the output lacks.
+const JSON_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
 #[derive(Debug)]
 pub(crate) struct Protobuf {
     file: Compiled,
     messages: Messages,
-    decodable_bytes: usize,
-    /// If the schema imports `Any`: the highest cost of converting one of its messages to JSON (see
-    /// `Message::weight`).
-    any_weight: Option<usize>,
 }
 
 impl Protobuf {
@@ -61,17 +60,7 @@ impl Protobuf {
             canonical = print(&file, Style::Canonical)?;
         }
         let messages = Messages::new(&file)?;
-        let pool = file.lowered.parent_pool();
-        let weights = messages.table.iter().map(messages::Message::weight);
-        let schema = Self {
-            decodable_bytes: guard::decodable_bytes(pool),
-            any_weight: pool
-                .get_message_by_name("google.protobuf.Any")
-                .and(weights.max()),
-            file,
-            messages,
-        };
-        Ok((canonical, schema))
+        Ok((canonical, Self { file, messages }))
     }
 
     /// An upper bound of the memory of the declarations, those of the imports included.
@@ -127,24 +116,12 @@ impl Protobuf {
 
     pub(crate) fn validate(&self, frame: &Frame<'_>) -> PayloadResult {
         let (message, payload) = self.messages.select(frame)?;
-        validate::validate(&self.messages, message, payload).map(drop)
+        validate::validate(&self.messages, message, payload, 1, Utf8::Required)
     }
 
     pub(crate) fn decode(&self, frame: &Frame<'_>) -> PayloadResult<String> {
         let (message, payload) = self.messages.select(frame)?;
-        let mut weight = validate::validate(&self.messages, message, payload)?;
-        if let Some(heaviest) = self.any_weight {
-            // Validation does not count the messages inside an `Any`, so assume the worst case: the
-            // most expensive message for every two bytes of payload.
-            weight = payload.len() / 2 * heaviest;
-        }
-        if weight > DECODED_MESSAGES_MAX
-            || payload.len() > self.decodable_bytes.min(DECODED_BYTES_MAX)
-        {
-            return Err(mismatch("the value is too large to convert to JSON"));
-        }
-        let decoded = DynamicMessage::decode(message.descriptor.clone(), payload);
-        to_json::to_json(&decoded.map_err(mismatch)?)
+        to_json::to_json(&self.messages, message, payload)
     }
 
     pub(crate) fn encode(
@@ -153,33 +130,9 @@ impl Protobuf {
         name: Option<&str>,
         out: &mut Vec<u8>,
     ) -> PayloadResult {
-        let file = &self.file.lowered;
-        let descriptor = match name {
-            None => file.messages().next(),
-            Some(name) => [name, &format!("{}.{name}", file.package_name())]
-                .into_iter()
-                .filter_map(|name| file.parent_pool().get_message_by_name(name))
-                .find(|message| message.parent_file() == *file && !message.is_map_entry()),
-        };
-        let undefined = || {
-            mismatch(format!(
-                "the schema has no message {}",
-                name.unwrap_or("type")
-            ))
-        };
-        let descriptor = descriptor.ok_or_else(undefined)?;
-        messages::put_indexes(&descriptor, out);
-        if json.len() > self.decodable_bytes {
+        if json.len() > JSON_BYTES_MAX {
             return Err(mismatch("the value is too large to convert from JSON"));
         }
-        check_depth(json.as_bytes(), DEPTH_MAX).map_err(mismatch)?;
-        let mut parser = serde_json::Deserializer::from_str(json);
-        let mut track = serde_path_to_error::Track::new();
-        let tracked = serde_path_to_error::Deserializer::new(&mut parser, &mut track);
-        let message = DynamicMessage::deserialize(descriptor, tracked).map_err(|error| {
-            mismatch(error).within(track.path().to_string().trim_matches(['.', '?']))
-        })?;
-        parser.end().map_err(mismatch)?;
-        message.encode(out).map_err(mismatch)
+        from_json::from_json(&self.messages, &Json::parse_form(json)?, name, out)
     }
 }

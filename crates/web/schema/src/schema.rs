@@ -8,7 +8,8 @@ use crate::compatibility::{Incompatibility, Policy, REPORTED_MAX};
 use crate::error::{PayloadError, PayloadResult, SchemaError, invalid, mismatch};
 use crate::footprint::tree_bytes;
 use crate::framing::{self, Frame};
-use crate::json::Json;
+use crate::input::Utf8;
+use crate::json::{Json, compact};
 use crate::json_schema::JsonSchema;
 use crate::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX, at_most};
 use crate::protobuf::Protobuf;
@@ -228,13 +229,14 @@ impl Schema {
         proceed: &dyn Fn() -> bool,
     ) -> Result<(), PayloadError> {
         guarded(|| match &self.parsed {
-            Parsed::Avro(types) => avro::validate(types, frame.body),
+            Parsed::Avro(types) => avro::validate(types, frame.body, Utf8::Required),
             Parsed::Protobuf(schema) => schema.validate(frame),
             Parsed::Json(schema) => schema.validate(frame.body, proceed),
         })
     }
 
-    /// Converts the frame's payload to compact JSON. 64-bit integers are exact JSON numbers.
+    /// Converts the frame's payload to compact JSON, which [`Self::encode`] reads back. 64-bit
+    /// integers are exact JSON numbers. A JSON payload loses only its whitespace.
     ///
     /// # Errors
     /// The payload is malformed, or too large to convert. A JSON payload is only parsed, and not
@@ -243,17 +245,18 @@ impl Schema {
         guarded(|| match &self.parsed {
             Parsed::Avro(types) => avro::decode(types, frame.body),
             Parsed::Protobuf(schema) => schema.decode(frame),
-            Parsed::Json(_) => Ok(Json::parse(frame.body).map_err(mismatch)?.to_string()),
+            Parsed::Json(_) => compact(frame.body).map_err(mismatch),
         })
     }
 
     /// Converts `json` to a record key or value, prefixed with the schema id `id`.
     ///
     /// `message` names the Protobuf message, with or without its package. The default is the
-    /// schema's first message.
+    /// message that the member `@type` names, or else the schema's first.
     ///
     /// # Errors
-    /// `json` is malformed or does not match the schema, or `message` is not defined.
+    /// `json` is malformed or ambiguous, or does not match the schema. `message` is not defined, or
+    /// contradicts `@type`.
     pub fn encode(
         &self,
         id: i32,
@@ -261,15 +264,18 @@ impl Schema {
         message: Option<&str>,
     ) -> Result<Vec<u8>, PayloadError> {
         let mut out = framing::prefix(id);
+        let start = out.len();
         guarded(|| match &self.parsed {
-            Parsed::Avro(types) => avro::encode(types, json, &mut out),
+            Parsed::Avro(types) => {
+                avro::encode(types, json, &mut out)?;
+                avro::validate(types, &out[start..], Utf8::Optional)
+            }
             Parsed::Protobuf(schema) => schema.encode(json, message, &mut out),
-            Parsed::Json(_) => {
+            Parsed::Json(schema) => {
                 out.extend_from_slice(json.trim().as_bytes());
-                Ok(())
+                schema.validate(&out[start..], &|| true)
             }
         })?;
-        self.validate(&Frame::parse(&out, None)?)?;
         Ok(out)
     }
 }

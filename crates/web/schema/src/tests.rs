@@ -1,9 +1,12 @@
 //! Tests through the public API.
 
 mod avro;
+mod avro_json;
 mod footprint;
+mod generated;
 mod json_schema;
 mod protobuf;
+mod protobuf_json;
 
 use crate::{Format, Frame, Policy, Reference, SCHEMA_BYTES_MAX, Schema, SchemaError, SchemaId};
 
@@ -74,6 +77,21 @@ fn check_verdicts(format: Format, template: &str, table: &str) {
 
 fn validate(schema: &Schema, payload: &[u8]) -> Result<(), crate::PayloadError> {
     schema.validate(&Frame::parse(&[&[0; 5], payload].concat(), None)?)
+}
+
+fn decode(schema: &Schema, payload: &[u8]) -> Result<String, crate::PayloadError> {
+    schema.decode(&Frame::parse(&[&[0; 5], payload].concat(), None)?)
+}
+
+fn encode(schema: &Schema, json: &str) -> Result<Vec<u8>, crate::PayloadError> {
+    Ok(schema.encode(0, json, None)?.split_off(5))
+}
+
+/// Checks that `payload` is shown as `json`, and that `json` gives `payload`.
+#[track_caller]
+fn assert_form(schema: &Schema, payload: &[u8], json: &str) {
+    assert_eq!(decode(schema, payload).unwrap(), json);
+    assert_eq!(encode(schema, json).unwrap(), payload);
 }
 
 #[track_caller]

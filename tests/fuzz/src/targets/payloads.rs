@@ -28,8 +28,7 @@ pub fn run(input: &[u8]) {
         let json = accepted(schema.decode(&frame));
         if accepted(valid).is_some() {
             assert!(allocated == 0 || schema.format() == Format::Json);
-            // Protobuf's JSON mapping is partial: timestamps have a range, for example.
-            assert!(json.is_some() || schema.format() == Format::Protobuf);
+            assert!(json.is_some());
         }
     });
 }

@@ -46,6 +46,11 @@ pub(super) fn value_change(reader: &Type, writer: &Type) -> Option<Incompatibili
     Some(Incompatibility::value_changed(writer.kind.keyword(), read))
 }
 
+/// Returns what the type's values stand for, by Avro's annotation or else by Kafka Connect's.
+pub(super) fn annotation(of: &Type) -> Option<Logical> {
+    logical_type(of).or_else(|| connect_type(of))
+}
+
 /// Returns the type's `logicalType`. The specification tells readers to ignore one that is unknown
 /// or invalid. A `uuid` is left out too, because it is the same text or bytes without it.
 fn logical_type(of: &Type) -> Option<Logical> {

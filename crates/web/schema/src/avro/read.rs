@@ -1,12 +1,18 @@
 //! Reads Avro's binary encoding, to validate it or to print it as JSON.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 
 use super::decimal::Decimal;
+use super::encode::bare_branch;
 use super::types::{Kind, Type, TypeId, Types};
+use super::union::is_contested;
 use crate::error::{PayloadResult, mismatch, too_deep};
-use crate::input::{Input, check_utf8};
-use crate::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX, StepLimit};
+use crate::input::{Input, Utf8};
+use crate::json::Json;
+use crate::limits::{DEPTH_MAX, FORM_DEPTH_MAX, StepLimit};
+use crate::output::Output;
 
 /// Limits the number of values that are read per payload byte. Nulls and records occupy no bytes,
 /// so the payload's size alone does not bound the work.
@@ -16,12 +22,19 @@ const VALUES_BASE: usize = 256;
 /// fraction of a second.
 const VALUES_MAX: usize = 1 << 26;
 
-pub(crate) fn validate(types: &Types, payload: &[u8]) -> PayloadResult {
-    Reader::<false>::read(types, payload).map(drop)
+pub(crate) fn validate(types: &Types, payload: &[u8], utf8: Utf8) -> PayloadResult {
+    Reader::<false>::new(types, payload, utf8).read()
 }
 
 pub(crate) fn decode(types: &Types, payload: &[u8]) -> PayloadResult<String> {
-    String::from_utf8(Reader::<true>::read(types, payload)?).map_err(mismatch)
+    let mut reader = Reader::<true>::new(types, payload, Utf8::Optional);
+    reader.read()?;
+    if reader.has_repeated_key {
+        // Keep the last value of each key, as Avro's libraries do.
+        let json = Json::parse_nested(&reader.output.0, FORM_DEPTH_MAX);
+        return Ok(json.map_err(mismatch)?.to_string());
+    }
+    reader.output.finish()
 }
 
 /// Reads an Avro payload, and prints it as JSON if `PRINT` is set. Otherwise it only validates, and
@@ -29,22 +42,33 @@ pub(crate) fn decode(types: &Types, payload: &[u8]) -> PayloadResult<String> {
 struct Reader<'a, const PRINT: bool> {
     types: &'a Types,
     input: Input<'a>,
+    utf8: Utf8,
     budget: StepLimit,
-    json: Vec<u8>,
+    /// The work for finding out whether union values may stay bare. Once it is spent, the values
+    /// that are in doubt name their branch.
+    search_budget: StepLimit,
+    output: Output,
+    has_repeated_key: bool,
 }
 
 impl<'a, const PRINT: bool> Reader<'a, PRINT> {
-    fn read(types: &'a Types, payload: &'a [u8]) -> PayloadResult<Vec<u8>> {
-        let budget = StepLimit(VALUES_MAX.min(VALUES_BASE + VALUES_PER_BYTE * payload.len()));
-        let mut reader = Self {
+    fn new(types: &'a Types, payload: &'a [u8], utf8: Utf8) -> Self {
+        Self {
             types,
             input: Input(payload),
-            budget,
-            json: Vec::new(),
-        };
-        reader.value(types.root, 0)?;
-        match reader.input.0.len() {
-            0 => Ok(reader.json),
+            utf8,
+            budget: StepLimit(VALUES_MAX.min(VALUES_BASE + VALUES_PER_BYTE * payload.len())),
+            // This is less than the encoder's budget, which repeats the search.
+            search_budget: StepLimit(StepLimit::SEARCH.0 / 2 + 2 * payload.len()),
+            output: Output::default(),
+            has_repeated_key: false,
+        }
+    }
+
+    fn read(&mut self) -> PayloadResult {
+        self.value(self.types.root, 0)?;
+        match self.input.0.len() {
+            0 => Ok(()),
             extra => Err(mismatch(format!("the payload has {extra} trailing bytes"))),
         }
     }
@@ -54,7 +78,11 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
     fn value(&mut self, id: TypeId, depth: usize) -> PayloadResult {
         let mut schema = &self.types[id];
         if let Kind::Union(branches) = &schema.kind {
-            schema = &self.types[branches[self.index(branches.len(), "union")?]];
+            let index = self.index(branches.len(), "union")?;
+            if PRINT {
+                return self.branch(branches, index, depth);
+            }
+            schema = &self.types[branches[index]];
         }
         match &schema.kind {
             Kind::Null => self.print(&()),
@@ -77,13 +105,38 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
                 .and_then(|bytes| self.float(f64::from_le_bytes(bytes))),
             Kind::Bytes => self.input.size().and_then(|size| self.bytes(schema, size)),
             Kind::Fixed(size) => self.bytes(schema, *size),
-            Kind::String => self.string().map(drop),
+            Kind::String => self.string(self.utf8).map(drop),
             Kind::Enum(symbols) => {
                 let index = self.index(symbols.len(), "enum")?;
                 self.print(&symbols[index])
             }
             container => self.container(container, depth + 1),
         }
+    }
+
+    /// Prints a union value, and names its branch unless the bare value is read back as that branch.
+    fn branch(&mut self, branches: &[TypeId], index: usize, depth: usize) -> PayloadResult {
+        let types = self.types;
+        let start = self.output.0.len();
+        self.value(branches[index], depth)?;
+        let text = &self.output.0[start..];
+        let budget = &mut self.search_budget;
+        if !is_contested(types, branches, index, text, budget)
+            || bare_branch(types, branches, text, depth, budget) == Some(index)
+        {
+            return Ok(());
+        }
+        let bare = self.output.0.split_off(start);
+        let schema = &types[branches[index]];
+        if let (Kind::Record(_), [b'{', members @ .., b'}']) = (&schema.kind, &bare[..]) {
+            self.output.open_typed(schema.label().as_bytes())?;
+            self.output.0.extend_from_slice(members);
+        } else {
+            self.output.push(b'{');
+            self.output.key(schema.label())?;
+            self.output.0.extend(bare);
+        }
+        self.output.close(b'}')
     }
 
     fn container(&mut self, kind: &Kind, depth: usize) -> PayloadResult {
@@ -111,15 +164,18 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
             Kind::Map(values) => self.blocks(*values, true, depth)?,
             _ => unreachable!("scalars are read by the caller, and unions do not nest"),
         }
-        self.json.pop_if(|last| *last == b',');
-        self.punctuate(close);
-        Ok(())
+        if PRINT {
+            self.output.close(close)
+        } else {
+            Ok(())
+        }
     }
 
     /// Reads the items of an array or map. A negative count is followed by the block's size in
     /// bytes.
     fn blocks(&mut self, item: TypeId, keyed: bool, depth: usize) -> PayloadResult {
         let mut first = 0;
+        let mut keys = PRINT.then(BTreeSet::new);
         loop {
             let signed_count = self.input.zigzag()?;
             if signed_count == 0 {
@@ -130,8 +186,9 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
             self.spend(count)?;
             let remaining = self.input.0.len();
             for index in first..first + count {
-                let key = keyed.then(|| self.string()).transpose()?;
-                if keyed {
+                let key = keyed.then(|| self.string(Utf8::Required)).transpose()?;
+                if let (Some(key), Some(keys)) = (key, &mut keys) {
+                    self.has_repeated_key |= !keys.insert(key);
                     self.punctuate(b':');
                 }
                 self.value(item, depth).map_err(|error| match key {
@@ -158,12 +215,12 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
     }
 
     #[inline]
-    fn string(&mut self) -> PayloadResult<&'a [u8]> {
+    fn string(&mut self, utf8: Utf8) -> PayloadResult<&'a [u8]> {
         let size = self.input.size()?;
         let bytes = self.input.take(size)?;
-        check_utf8(bytes)?;
+        utf8.check(bytes)?;
         if PRINT {
-            self.print(&String::from_utf8_lossy(bytes))?;
+            self.output.text(bytes)?;
         }
         Ok(bytes)
     }
@@ -172,21 +229,24 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
     /// of the same value, as in Avro's JSON encoding.
     fn bytes(&mut self, schema: &Type, size: usize) -> PayloadResult {
         let bytes = self.input.take(size)?;
-        if PRINT {
-            match Decimal::of(schema).and_then(|decimal| decimal.format(bytes)) {
-                Some(number) => self.json.extend_from_slice(number.as_bytes()),
-                None => self.print(&bytes.iter().copied().map(char::from).collect::<String>())?,
-            }
+        if !PRINT {
+            return Ok(());
         }
-        self.check_output()
+        match Decimal::of(schema).map(|decimal| decimal.format(bytes)) {
+            Some(Some(number)) => {
+                self.output.0.extend_from_slice(number.as_bytes());
+                self.output.check_size()
+            }
+            Some(None) => self.output.escaped_bytes(bytes),
+            None => self.print(&bytes.iter().copied().map(char::from).collect::<String>()),
+        }
     }
 
     fn float(&mut self, value: impl Into<f64> + Serialize + Copy) -> PayloadResult {
-        match value.into() {
-            f64::INFINITY => self.print(&"Infinity"),
-            f64::NEG_INFINITY => self.print(&"-Infinity"),
-            wide if wide.is_nan() => self.print(&"NaN"),
-            _ => self.print(&value),
+        if PRINT {
+            self.output.float(value)
+        } else {
+            Ok(())
         }
     }
 
@@ -196,26 +256,20 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
                 "the payload declares too many values for its size",
             ));
         }
-        self.check_output()
+        Ok(())
     }
 
     fn print(&mut self, value: &impl Serialize) -> PayloadResult {
         if PRINT {
-            serde_json::to_writer(&mut self.json, value).map_err(mismatch)?;
+            self.output.print(value)
+        } else {
+            Ok(())
         }
-        self.check_output()
     }
 
     fn punctuate(&mut self, byte: u8) {
         if PRINT {
-            self.json.push(byte);
+            self.output.push(byte);
         }
-    }
-
-    fn check_output(&self) -> PayloadResult {
-        if PRINT && self.json.len() > OUTPUT_BYTES_MAX {
-            return Err(mismatch("the value is too large to convert to JSON"));
-        }
-        Ok(())
     }
 }

@@ -62,7 +62,7 @@ impl Guard {
     }
 }
 
-/// Returns the largest payload that prost-reflect may decode. It searches all of a message's
+/// Returns the most bytes of options that prost-reflect may decode. It searches all of a message's
 /// extensions for each field, so more extensions mean a lower limit.
 pub(super) fn decodable_bytes(pool: &DescriptorPool) -> usize {
     let extensions = pool

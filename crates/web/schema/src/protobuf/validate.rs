@@ -2,36 +2,35 @@
 //!
 //! Unknown fields and enum numbers are valid, because applications preserve and forward them.
 
-use std::cell::Cell;
-
 use prost::encoding::WireType;
 
-use super::messages::{Content, Field, Message, Messages, REQUIRED_FIELDS_MAX, type_name};
+use super::messages::{Content, Field, Message, Messages, REQUIRED_FIELDS_MAX, Shape, type_name};
+use super::wire::{delimited, tag};
 use crate::error::{PayloadError, PayloadResult, mismatch, too_deep};
-use crate::input::{Input, check_utf8};
+use crate::input::{Input, Utf8};
 use crate::limits::DEPTH_MAX;
 
-/// Returns the total [weight](Message::weight) of the messages in the payload.
+/// Checks a message that is at the nesting level `depth`, which is 1 for a whole payload.
 pub(super) fn validate(
     messages: &Messages,
     message: &Message,
     payload: &[u8],
-) -> PayloadResult<usize> {
-    let count = &Cell::new(0);
+    depth: usize,
+    utf8: Utf8,
+) -> PayloadResult {
     let top = Level {
         messages,
-        depth: 1,
-        count,
+        depth,
+        utf8,
     };
-    top.fields(Some(message), &mut Input(payload), None)?;
-    Ok(count.get())
+    top.fields(Some(message), &mut Input(payload), None)
 }
 
 #[derive(Clone, Copy)]
 struct Level<'a> {
     messages: &'a Messages,
     depth: usize,
-    count: &'a Cell<usize>,
+    utf8: Utf8,
 }
 
 impl Level<'_> {
@@ -45,8 +44,6 @@ impl Level<'_> {
         if self.depth > DEPTH_MAX {
             return Err(too_deep());
         }
-        self.count
-            .set(self.count.get() + message.map_or(1, Message::weight));
         let start = *input;
         let mut present = [0_u64; REQUIRED_FIELDS_MAX / 64];
         while !input.0.is_empty() || group.is_some() {
@@ -101,7 +98,7 @@ impl Level<'_> {
             (WireType::ThirtyTwoBit, _) => input.take(4).map(drop),
             (WireType::SixtyFourBit, _) => input.take(8).map(drop),
             (WireType::LengthDelimited, Content::Opaque) => delimited(input).map(drop),
-            (WireType::LengthDelimited, Content::Text) => check_utf8(delimited(input)?.0),
+            (WireType::LengthDelimited, Content::Text) => self.utf8.check(delimited(input)?.0),
             (WireType::LengthDelimited, Content::Message(id)) => {
                 nested.fields(table.get(id), &mut delimited(input)?, None)
             }
@@ -136,7 +133,7 @@ impl Level<'_> {
         field: &Field,
         mut preceding: Input<'_>,
     ) -> Box<PayloadError> {
-        if field.is_list && !field.packable {
+        if field.shape == Shape::List && !field.packable {
             let mut index = 0;
             while let Ok((number, wire_type)) = tag(&mut preceding)
                 && self
@@ -149,19 +146,4 @@ impl Level<'_> {
         }
         error.within(&field.name)
     }
-}
-
-#[inline]
-fn tag(input: &mut Input<'_>) -> PayloadResult<(usize, WireType)> {
-    let tag = input.varint()?;
-    match (u32::try_from(tag), WireType::try_from(tag & 7)) {
-        (Ok(tag @ 8..), Ok(wire_type)) => Ok((tag as usize >> 3, wire_type)),
-        _ => Err(mismatch("a field tag is invalid")),
-    }
-}
-
-#[inline]
-fn delimited<'a>(input: &mut Input<'a>) -> PayloadResult<Input<'a>> {
-    let length = usize::try_from(input.varint()?).unwrap_or(usize::MAX);
-    input.take(length).map(Input)
 }

@@ -37,7 +37,7 @@ pub(super) fn changed_scalar(reader: &Kind, writer: &Kind) -> Change {
 }
 
 /// Returns the numbers that a field of an integer type can hold.
-fn range(kind: &Kind) -> Option<RangeInclusive<i128>> {
+pub(super) fn range(kind: &Kind) -> Option<RangeInclusive<i128>> {
     Some(match kind {
         Kind::Bool => 0..=1,
         Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 | Kind::Enum(_) => {

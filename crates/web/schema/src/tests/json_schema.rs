@@ -185,3 +185,15 @@ fn validation_steps_that_cannot_be_interrupted_have_a_size_limit() {
     let objects = format!("[{}0]", "{},".repeat(200_000));
     assert_error(validate(&schema, objects.as_bytes()), "too many values");
 }
+
+#[test]
+fn decoding_removes_only_the_whitespace_between_tokens() {
+    let payload = br#" { "a" : 1.0e2, "a" : [ "\u00e9 \" \\" , "\ud800" ] } "#;
+    assert_eq!(
+        decode(&schema("{}"), payload).unwrap(),
+        r#"{"a":1.0e2,"a":["\u00e9 \" \\","\ud800"]}"#
+    );
+    for payload in [&b"[1 2]"[..], b"\"\xff\"", b"1 2"] {
+        assert_error(decode(&schema("{}"), payload), "line 1");
+    }
+}

@@ -272,7 +272,10 @@ fn message_indexes_count_map_entries_and_survive_normalization() {
         assert_eq!(record[5..8], [4, 0, 4]);
         let frame = Frame::parse(&record[8..], Some(&record[..8])).unwrap();
         assert_eq!(schema.record_name(&frame).unwrap(), "air.Trip.Seat");
-        assert_eq!(schema.decode(&frame).unwrap(), r#"{"row":7}"#);
+        assert_eq!(
+            schema.decode(&frame).unwrap(),
+            r#"{"@type":"air.Trip.Seat","row":7}"#
+        );
     }
 }
 
@@ -314,13 +317,10 @@ fn conversion_is_limited_by_the_fields_and_extensions_that_it_visits() {
             .map(|n| format!("optional bool f{n} = {n};"))
             .collect::<String>()
     };
-    let narrow = "message M { repeated M m = 1; }";
+    let narrow = "message M { repeated M m = 1; extensions 2 to max; }";
     let wide = format!("message M {{ repeated M m = 1; {} }}", fields(2));
-    let extended = format!(
-        "{narrow} message N {{ extensions 2 to max; }} extend N {{ {} }}",
-        fields(2)
-    );
-    for (text, count) in [(wide, 1 << 16), (extended, 60_000)] {
+    let extended = format!("{narrow} extend M {{ {} }}", fields(2));
+    for (text, count) in [(wide, 1 << 18), (extended, 1 << 18)] {
         let record = [vec![0; 6], [0x0a, 0].repeat(count)].concat();
         assert_error(
             proto(&text).decode(&Frame::parse(&record, None).unwrap()),
@@ -332,7 +332,7 @@ fn conversion_is_limited_by_the_fields_and_extensions_that_it_visits() {
 #[test]
 fn a_payload_with_very_many_messages_validates_but_is_not_converted_to_json() {
     let schema = proto("message M { repeated M m = 1; }");
-    let record = [vec![0; 6], [0x0a, 0].repeat(1 << 17)].concat();
+    let record = [vec![0; 6], [0x0a, 0].repeat(1 << 20)].concat();
     let frame = Frame::parse(&record, None).unwrap();
     assert_eq!(schema.validate(&frame), Ok(()));
     assert_error(schema.decode(&frame), "too large");
