@@ -62,7 +62,7 @@ def test_rebalance_events_have_causes_and_offset_resets_are_recorded(shared_clus
         wait_for(cli, cause, "--group", group, "--kind", "rebalance")
     assert events(cli, "--group", group, "--kind", "admin") == []
     cli.run("group reset-offsets", group, "--topic", first, "--to-earliest", "--execute")
-    wait_for(cli, f"reset 1 offset of group {group}", "--kind", "admin")
+    wait_for(cli, f"reset 1 offset of group {group}; old offsets: {first} 0:", "--kind", "admin")
     assert any(f"group {group}: member" in shared_cluster.log(n) for n in shared_cluster.node_ids)
 
 
@@ -94,6 +94,19 @@ def test_callers_see_only_what_they_may_describe_and_no_secrets(node: Authorized
     assert "create topic mine" in alice and "online again" in alice and "424242" not in alice and "424242" in bob
     assert not any(text in alice + bob for text in ("their", "ACL", "started", "__consumer_offsets"))
     assert seen_by(node.connect("no_acl")) == "[]"
+
+
+def test_the_old_offsets_of_a_reset_are_shown_only_to_those_who_may_describe_their_topics(node: AuthorizedNode) -> None:
+    node.ensure_topic("ledger")
+    cli = node.admin_cli()
+    cli.fill("ledger", 5)
+    for target in ("--to-latest", "--to-earliest"):
+        cli.run("group reset-offsets auditors --topic ledger:0 --execute", target)
+    readers = [acl(user, Op.DESCRIBE, Kind.GROUP, "auditors") for user in ("alice", "bob")]
+    node.set_acls(*readers, acl("bob", Op.DESCRIBE, Kind.TOPIC, "ledger"))
+    until("the event", 30, lambda: "auditors; old offsets: ledger 0:5" in seen_by(node.connect("bob")))
+    alice = seen_by(node.connect("alice"))
+    assert "reset 1 offset of group auditors" in alice and "ledger" not in alice
 
 
 def test_a_client_that_floods_the_event_history_evicts_only_its_own_events(node: AuthorizedNode) -> None:

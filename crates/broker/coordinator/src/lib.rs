@@ -58,7 +58,7 @@ pub use membership::{
     TopicHeartbeat, Unit, Units, streams,
 };
 pub use memory::StateBudget;
-pub use notice::{GroupChange, Notice, Rebalance, RebalanceCause};
+pub use notice::{GroupChange, Notice, OldOffset, Rebalance, RebalanceCause};
 pub use offset::CommittedOffset;
 pub use ottla_types::{GroupState, GroupType};
 pub use outbox::{DeletedOffset, Reply};

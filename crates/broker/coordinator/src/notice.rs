@@ -2,6 +2,7 @@
 //! state depends on them.
 
 use ottla_ledger::Tenant;
+use ottla_types::PartitionIndex;
 
 /// A change of a group, reported for the event history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,10 +17,21 @@ pub struct Notice {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupChange {
     Rebalance(Rebalance),
-    /// A client outside the group has set this many offsets.
-    OffsetsReset(usize),
+    /// A client outside the group has set `count` offsets. `old` has the first few of them.
+    OffsetsReset {
+        count: usize,
+        old: Vec<OldOffset>,
+    },
     /// A member has committed this many offsets that are lower than the stored offsets.
     OffsetsRewound(usize),
+}
+
+/// A partition's committed offset before a reset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OldOffset {
+    pub topic: String,
+    pub partition: PartitionIndex,
+    pub offset: Option<i64>,
 }
 
 /// A change that starts a rebalance, or that removes members during a rebalance.

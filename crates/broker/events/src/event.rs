@@ -44,7 +44,8 @@ pub struct Event {
     /// The description of the event. It must name no topic or group other than the subject, for the
     /// sake of ACLs. It may contain arbitrary text from a client.
     pub message: String,
-    /// Continues the message for readers with DESCRIBE_CONFIGS.
+    /// Continues the message for readers with DESCRIBE_CONFIGS. If the event has `partitions`, it
+    /// may name their topics, and is instead for readers who may describe all of them.
     pub details: String,
     /// Who made an administrative change.
     pub principal: String,

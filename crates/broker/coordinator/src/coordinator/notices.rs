@@ -1,6 +1,10 @@
 //! Reports rebalances and offset resets for the history of events.
 
-use crate::{CommitKind, CommitRequest, GroupChange, Notice, Now, OffsetsRecord};
+use ottla_types::PartitionIndex;
+
+use crate::{
+    CommitKind, CommitRequest, GroupChange, Notice, Now, OffsetsRecord, OldOffset, group::Group,
+};
 
 use super::Coordinator;
 
@@ -8,6 +12,8 @@ use super::Coordinator;
 /// with manual assignment, not from an offset reset. Also the minimum time between two reports of a
 /// member that rewinds.
 const RESET_PAUSE_MS: u64 = 60_000;
+/// The maximum number of old offsets in the notice of a reset. An event has room for fewer.
+const OLD_OFFSETS_MAX: usize = 256;
 
 impl Coordinator {
     /// Removes and returns the notices since the last call.
@@ -39,18 +45,20 @@ impl Coordinator {
             return None;
         }
 
-        let stored = self.committed.group(&request.group_id);
-        let group = self.groups.get(&request.group_id)?;
+        let group_id = &request.group_id;
+        let stored = self.committed.group(group_id);
+        let old_offset = |group: &Group, topic: &str, partition: PartitionIndex| {
+            let pending = group.pending_offset(topic, partition);
+            pending.or_else(|| Some(stored?.offset(topic, partition)?.offset))
+        };
+        let group = self.groups.get(group_id)?;
         let rewinds = |record: &OffsetsRecord| match record {
             OffsetsRecord::Offset {
                 topic,
                 partition,
                 value: Some(new),
                 ..
-            } => group
-                .pending_offset(topic, *partition)
-                .or_else(|| Some(stored?.offset(topic, *partition)?.offset))
-                .is_some_and(|old| new.offset < old),
+            } => old_offset(group, topic, *partition).is_some_and(|old| new.offset < old),
             _ => false,
         };
         let rewound = records.iter().filter(|record| rewinds(record)).count();
@@ -71,7 +79,23 @@ impl Coordinator {
             let last = group.outside_commit_at.replace(now.monotonic);
             let is_isolated = last.is_none_or(|at| now.monotonic.ms_since(at) >= RESET_PAUSE_MS);
             let is_reset = (is_isolated && group.had_generation()) || rewound > 0;
-            is_reset.then_some(GroupChange::OffsetsReset(records.len()))?
+            if !is_reset {
+                return None;
+            }
+            let old = records.iter().filter_map(|record| match record {
+                OffsetsRecord::Offset {
+                    topic, partition, ..
+                } => Some(OldOffset {
+                    topic: topic.clone(),
+                    partition: *partition,
+                    offset: old_offset(group, topic, *partition),
+                }),
+                _ => None,
+            });
+            GroupChange::OffsetsReset {
+                count: records.len(),
+                old: old.take(OLD_OFFSETS_MAX).collect(),
+            }
         };
         Some(Notice {
             tenant: self.accounts.caller.clone()?,

@@ -106,10 +106,15 @@ fn row(
     }
     let mut message = event.message.clone();
     let sees_configs = |resource| cx.allows(Operation::DescribeConfigs, resource);
-    if !event.details.is_empty()
-        && sees_configs(configs)
-        && (row.group.is_empty() || sees_configs(Resource::group(&row.group)))
-    {
+    let sees_details = || {
+        if event.partitions.is_empty() {
+            return sees_configs(configs)
+                && (row.group.is_empty() || sees_configs(Resource::group(&row.group)));
+        }
+        let mut topics = event.partitions.iter();
+        topics.all(|(name, ..)| cx.allows_item(Resource::topic(name)))
+    };
+    if !event.details.is_empty() && sees_details() {
         message.push_str(&event.details);
     }
     Some(
