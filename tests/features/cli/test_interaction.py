@@ -102,3 +102,10 @@ def test_ottla_dev_prints_only_its_banner(binary: Path, tmp_path: Path) -> None:
         until("the port's kind", LIMIT_S, lambda: "an HTTP port" in subprocess.run(mistake, check=False, **run).stderr)
     text = log.read_text()
     assert f"bootstrap.servers=localhost:{port}\n" in text and " INFO " not in text, text
+
+
+def test_a_wait_for_health_prints_each_reason_once(binary: Path) -> None:
+    port = free_block(3)
+    nowhere = Cli(binary, ",".join(f"127.0.0.1:{port + n}" for n in range(3)))
+    lines = nowhere.run("cluster health --wait 6s", code=1).err.splitlines()
+    assert 1 <= len(lines) == len(set(lines)) <= 3, lines

@@ -51,7 +51,7 @@ pub(crate) struct HealthArguments {
 
 pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outcome {
     let began = Instant::now();
-    let mut reported = String::new();
+    let mut reported = BTreeSet::new();
     loop {
         let mut health = session.admin.health().await;
         let mut problems = health.problems();
@@ -82,9 +82,9 @@ pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outco
             };
         }
         let reason = Vec::from_iter(obstacles.iter().map(ToString::to_string)).join("; ");
-        if reason != reported {
+        // Reasons can alternate, such as when each attempt tries another bootstrap address.
+        if reported.insert(reason.clone()) {
             eprintln!("waiting: {reason}");
-            reported = reason;
         }
         sleep(POLL_INTERVAL.min(left)).await;
     }
