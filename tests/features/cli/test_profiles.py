@@ -1,5 +1,6 @@
 """Tests of `ottla profile`, and of the precedence of profiles, options and variables."""
 
+import contextlib
 from dataclasses import replace
 from pathlib import Path
 
@@ -32,3 +33,19 @@ def test_a_profile_is_a_private_file_that_no_variable_redirects(cli: Cli, tmp_pa
 
     plain.run("profile delete test")
     contains(exported.run("cluster id", code=3).err, ["no profile test"], "after the deletion")
+
+
+def test_a_profile_finds_its_files_from_another_directory(cli: Cli, tmp_path: Path) -> None:
+    plain = replace(cli, bootstrap="", env={"XDG_CONFIG_HOME": str(tmp_path)})
+    (tmp_path / "cluster.properties").write_text("id=me\n")
+    (tmp_path / "client.properties").write_text(
+        "config.providers=file\n"
+        "config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n"
+        "client.id=${file:cluster.properties:id}\n"
+        "ssl.ca.location=ca.pem\n"
+    )
+    with contextlib.chdir(tmp_path):
+        plain.run("profile create test --command-config client.properties -b", cli.bootstrap)
+    equal(plain.run("cluster id --profile test").out, cli.run("cluster id").out, "the cluster")
+    saved = (tmp_path / "ottla/profiles/test.properties").read_text()
+    contains(saved, [f"ssl.ca.location={tmp_path}/ca.pem"], "the file")

@@ -1,5 +1,7 @@
 //! `ottla profile`: saves, lists and deletes the connection settings of named clusters.
 
+mod paths;
+
 use std::{
     fs::{self, DirBuilder, OpenOptions},
     io::{self, Write as _},
@@ -28,7 +30,7 @@ Examples:
   export OTTLA_PROFILE=staging
 
 A profile is the client properties file ottla/profiles/NAME.properties in $XDG_CONFIG_HOME or \
-~/.config, which you may also edit. Give the files that it names, such as key stores, by absolute paths.";
+~/.config, which you may also edit. `create` saves relative paths, such as those of key stores, as absolute paths.";
 
 /// Arguments of `ottla profile`.
 #[derive(Debug, Args)]
@@ -86,7 +88,16 @@ pub(crate) fn run(arguments: &ProfileArguments) -> Outcome {
 /// config provider stays a reference.
 fn settings(connection: &Connection) -> Outcome<String> {
     let brokers = client_config(connection)?.bootstrap.join(",");
-    let properties = connection.config.text()?;
+    let mut properties = connection.config.text()?;
+    let entries = ottla_config::parse_properties(&properties);
+    let entries = entries.map_err(|error| Failure::usage(error.to_string()))?;
+    let absolute = paths::made_absolute(entries, &std::env::current_dir()?)?;
+    if !absolute.is_empty() {
+        properties += "\n\n# These lines override the relative paths above.";
+    }
+    for (key, value) in &absolute {
+        properties += &format!("\n{}", property_line(key, value));
+    }
     let brokers = property_line("bootstrap.servers", &brokers);
     Ok(format!("{properties}\n{brokers}\n").trim_start().to_owned())
 }
