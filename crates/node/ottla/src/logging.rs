@@ -14,7 +14,15 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use tracing_subscriber::{
-    EnvFilter, Layer, Registry, fmt::layer, layer::SubscriberExt as _, reload,
+    EnvFilter, Layer, Registry,
+    field::RecordFields,
+    fmt::{
+        FormatFields,
+        format::{DefaultFields, Writer},
+        layer,
+    },
+    layer::SubscriberExt as _,
+    reload,
     util::SubscriberInitExt as _,
 };
 
@@ -80,10 +88,10 @@ fn start_at(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers
     let (filter, handle) = reload::Layer::new(filter);
     let lines = layer().with_writer(|| Lines(Stderr));
     let lines: Box<dyn Layer<Registry> + Send + Sync> = match logging.log_format {
-        // Do not escape output on a terminal, because that would break the formatter's colour
-        // codes.
+        // On a terminal, escape only the fields, because the rest of a line has colour codes.
         LogFormat::Text if io::stderr().is_terminal() => {
-            lines.with_ansi(true).with_writer(|| Stderr).boxed()
+            let lines = lines.with_ansi(true).fmt_fields(EscapedFields);
+            lines.with_writer(|| Stderr).boxed()
         }
         LogFormat::Text => lines.with_ansi(false).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
@@ -99,6 +107,17 @@ fn start_at(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers
     Ok(Arc::new(ProcessLoggers::new(directives, Box::new(apply))))
 }
 
+/// Formats the message and the fields of an event on one line, without control characters.
+struct EscapedFields;
+
+impl<'a> FormatFields<'a> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'a>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        out.write_str(&ottla_cli::one_line(&text))
+    }
+}
+
 /// Maximum length of a log line in bytes; longer lines are truncated.
 const LINE_BYTES_MAX: usize = 16 << 10;
 
@@ -107,7 +126,9 @@ struct Lines<W>(W);
 
 impl<W: Write> Write for Lines<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        self.0.write_all(&one_line(event))?;
+        // `one_line` leaves the control characters outside ASCII. Their escapes must be valid JSON.
+        self.0
+            .write_all(&ottla_cli::escape_json(&one_line(event)))?;
         Ok(event.len())
     }
 

@@ -10,7 +10,7 @@ mod segment;
 mod state;
 
 use std::{
-    io::{BufWriter, Write},
+    io::{self, BufWriter, IsTerminal as _, Write},
     path::{Path, PathBuf},
 };
 
@@ -18,7 +18,10 @@ use clap::{Args, ValueEnum};
 use ottla_storage::inspect::{FileKind, leading_offset};
 
 use self::item::Item;
-use crate::failure::{Exit, Failure, Outcome};
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    terminal::{escape, escape_json},
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -70,6 +73,7 @@ enum Output {
 struct Dump<'a> {
     arguments: &'a DumpLogArguments,
     out: &'a mut dyn Write,
+    is_terminal: bool,
     problems: u64,
 }
 
@@ -86,15 +90,22 @@ impl Dump<'_> {
         if !is_wanted {
             return Ok(());
         }
-        match self.arguments.output {
-            Output::Text => item.text(self.out)?,
-            Output::Json => {
-                serde_json::to_writer(&mut *self.out, item)
-                    .map_err(|error| Failure::from(std::io::Error::from(error)))?;
-                self.out.write_all(b"\n")?;
+        let mut text = Vec::new();
+        let escape = match self.arguments.output {
+            Output::Text => {
+                item.text(&mut text)?;
+                escape
             }
+            Output::Json => {
+                serde_json::to_writer(&mut text, item).map_err(io::Error::from)?;
+                text.push(b'\n');
+                escape_json
+            }
+        };
+        if self.is_terminal {
+            text = escape(&text).into_owned();
         }
-        Ok(())
+        Ok(self.out.write_all(&text)?)
     }
 
     fn problem(&mut self, position: u64, message: impl Into<String>) -> Outcome {
@@ -106,7 +117,7 @@ impl Dump<'_> {
 }
 
 pub(crate) fn run(arguments: &DumpLogArguments) -> Outcome {
-    let mut out = BufWriter::new(std::io::stdout().lock());
+    let mut out = BufWriter::new(io::stdout().lock());
     let dumped = dump_files(arguments, &mut out);
     out.flush()?;
     crate::journal::warn_of_newer_records(arguments.files.iter().map(PathBuf::as_path));
@@ -117,6 +128,7 @@ fn dump_files(arguments: &DumpLogArguments, out: &mut dyn Write) -> Outcome {
     let mut dump = Dump {
         arguments,
         out,
+        is_terminal: io::stdout().is_terminal(),
         problems: 0,
     };
     let mut damaged = 0;

@@ -6,9 +6,14 @@
 //! * Standard output carries only results. Progress, warnings and errors go to standard error.
 //! * Exit codes are consistent across commands: see [`EXIT_CODES`]. Kafka's scripts, which start
 //!   at [`run_script`], have Kafka's output and exit codes instead.
+//! * A client's text sends no control characters to a terminal: see `terminal.rs`.
 //! * Memory use is bounded regardless of the size of the input, topic or file.
 //!
 //! Start with [`Command`], then [`run`].
+
+// First, because its `eprint!` and `eprintln!` replace those of `std` in all modules below.
+#[macro_use]
+mod terminal;
 
 mod acl;
 mod arguments;
@@ -51,7 +56,6 @@ mod session;
 mod signals;
 mod spellings;
 mod stray;
-mod terminal;
 mod text;
 mod time;
 mod topic;
@@ -66,3 +70,5 @@ pub use quorum::{QuorumArguments, RecoverArguments};
 pub use run::{Command, run};
 pub use scripts::{RunStorage, StorageCommand, StorageReport, run_script};
 pub use spellings::with_spelling_tip;
+pub use terminal::escape_json;
+pub use text::one_line;

@@ -1,6 +1,6 @@
 //! Prints command results as tables or JSON.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, Write as _};
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
@@ -8,18 +8,15 @@ use serde::Serialize;
 use crate::{
     arguments::Format,
     failure::{Exit, Failure, Outcome},
-    terminal::{escape, escape_json},
+    terminal::{escape_for, escape_json},
+    text::one_line,
 };
 
 /// Writes text to standard output, escaped if that is a terminal. Unlike `print!`, returns an error
 /// on a broken pipe.
 pub(crate) fn print(text: &str) -> Outcome {
     let mut out = io::stdout().lock();
-    if out.is_terminal() {
-        out.write_all(&escape(text.as_bytes()))?;
-    } else {
-        out.write_all(text.as_bytes())?;
-    }
+    out.write_all(&escape_for(&out, text.as_bytes()))?;
     out.flush()?;
     Ok(())
 }
@@ -62,7 +59,7 @@ impl Columns {
 
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         // Escape control characters, so that text from the cluster cannot manipulate the terminal.
-        let cells = cells.into_iter().map(|cell| crate::text::one_line(&cell));
+        let cells = cells.into_iter().map(|cell| one_line(&cell));
         self.table.add_row(cells);
         self.count += 1;
     }

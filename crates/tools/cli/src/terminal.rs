@@ -2,8 +2,45 @@
 //!
 //! Ids, configs, schemas and records are chosen by the cluster's clients. With control characters,
 //! a client could clear the operator's screen, forge output or write to the clipboard.
+//!
+//! Text is escaped where it is written: to standard output by `output::print`, and to standard
+//! error by the macros below. A pipe or a file gets the exact bytes.
 
-use std::borrow::Cow;
+use std::{
+    borrow::Cow,
+    io::{self, IsTerminal},
+};
+
+/// Like `std::eprint!`, but escapes the text if standard error is a terminal.
+macro_rules! eprint {
+    ($($argument:tt)+) => {
+        $crate::terminal::print_to_stderr(&format!($($argument)+))
+    };
+}
+
+/// Like `std::eprintln!`, but escapes the text if standard error is a terminal.
+macro_rules! eprintln {
+    () => {
+        eprint!("\n")
+    };
+    ($($argument:tt)+) => {
+        eprint!("{}\n", format_args!($($argument)+))
+    };
+}
+
+pub(crate) fn print_to_stderr(text: &str) {
+    let bytes = escape_for(&io::stderr(), text.as_bytes());
+    std::eprint!("{}", String::from_utf8_lossy(&bytes));
+}
+
+/// Returns what to write to `stream` for `bytes`: [`escape`] applies only to a terminal.
+pub(crate) fn escape_for<'a>(stream: &impl IsTerminal, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+    if stream.is_terminal() {
+        escape(bytes)
+    } else {
+        Cow::Borrowed(bytes)
+    }
+}
 
 /// Returns whether `character` is a C0 or C1 control character, or reorders the text after it.
 pub(crate) fn is_control(character: char) -> bool {
@@ -16,8 +53,9 @@ pub(crate) fn escape(bytes: &[u8]) -> Cow<'_, [u8]> {
     replace_controls(bytes, |control, text| text.extend(control.escape_default()))
 }
 
-/// Writes the characters that [`escape`] replaces as `\u009b`. The result has the same JSON value.
-pub(crate) fn escape_json(json: &[u8]) -> Cow<'_, [u8]> {
+/// Writes control characters other than line feeds and tabs as `\u009b`. The result has the same JSON value.
+#[must_use]
+pub fn escape_json(json: &[u8]) -> Cow<'_, [u8]> {
     replace_controls(json, |control, text| match control {
         // In JSON, a bare carriage return is white space between tokens, where no escape is valid.
         '\r' => text.push(' '),

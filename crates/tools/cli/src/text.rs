@@ -6,7 +6,8 @@ pub(crate) use ottla_chaos::counted;
 use crate::terminal::is_control;
 
 /// Escapes newlines and other control characters, including those that reverse the rest of a line.
-pub(crate) fn one_line(text: &str) -> String {
+#[must_use]
+pub fn one_line(text: &str) -> String {
     if !text.contains(is_control) {
         return text.to_owned();
     }

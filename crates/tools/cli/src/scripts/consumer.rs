@@ -23,6 +23,7 @@ use crate::{
     failure::{Exit, Failure},
     pattern::Pattern,
     signals::Signals,
+    terminal::escape_for,
 };
 
 pub(super) const SCRIPT: Script = Script {
@@ -259,6 +260,7 @@ impl Console {
             }
             count += 1;
         }
+        let bytes = escape_for(&std::io::stdout(), &bytes);
         // Tokio's stdout writes on another thread, so Ctrl-C still works while the pipe is full.
         let mut out = tokio::io::stdout();
         out.write_all(&bytes).await.map_err(Failure::from)?;

@@ -1,6 +1,6 @@
 //! Java's ways of printing, of reading properties and of matching topic names.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io::IsTerminal as _};
 
 use regex::Regex;
 
@@ -8,7 +8,7 @@ use super::{
     error::{Error, Result},
     options::Options,
 };
-use crate::{failure::Exit, output::print, pattern::Pattern};
+use crate::{failure::Exit, output::print, pattern::Pattern, text::one_line};
 
 /// Prints a line. As in Java, a closed pipe does not stop a command before it has made its change.
 pub(super) fn say(line: &str) -> Result {
@@ -24,6 +24,13 @@ pub(super) type Column = (&'static str, usize);
 /// Returns the header and the rows as lines. The columns named in `growing` widen to their
 /// longest cell; in the others, a long cell shifts the rest of its row.
 pub(super) fn table(columns: &[Column], growing: &[&str], rows: &[Vec<String>]) -> String {
+    // `print` would keep a line feed, with which a cell could forge a row.
+    let mut rows = rows.to_vec();
+    if std::io::stdout().is_terminal() {
+        for cell in rows.iter_mut().flatten() {
+            *cell = one_line(cell);
+        }
+    }
     let widths = columns.iter().enumerate().map(|(index, (name, width))| {
         let cells = rows.iter().filter(|_| growing.contains(name));
         let cells = cells.filter_map(|row| row.get(index));
@@ -33,7 +40,7 @@ pub(super) fn table(columns: &[Column], growing: &[&str], rows: &[Vec<String>]) 
     });
     let widths = Vec::from_iter(widths);
     let header = Vec::from_iter(columns.iter().map(|(name, _)| (*name).to_owned()));
-    let lines = [&header].into_iter().chain(rows).map(|row| {
+    let lines = [&header].into_iter().chain(&rows).map(|row| {
         let cells = row.iter().zip(&widths).map(|(cell, width)| {
             let padding = width.saturating_sub(cell.chars().count());
             format!("{cell}{}", " ".repeat(padding))
