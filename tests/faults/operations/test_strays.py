@@ -75,7 +75,7 @@ def test_a_topic_missing_from_the_metadata_is_kept_as_a_stray_to_import_or_purge
     more = tagged.write(cluster, "orders", "after")
     assert not more.keys() & written.keys(), "a producer id was reused"
     wait_for_strays(cluster, 2)
-    cluster.cli.run("stray purge orders --execute")
+    assert [it["records"] for it in cluster.cli.json("stray purge orders --execute")] == [17, 17]
     wait_for_strays(cluster, 0)
     assert directories(cluster, 1, "orders*") == ["orders-0", "orders-1"]
     assert tagged.read(cluster, "orders") == written | more

@@ -43,7 +43,8 @@ def test_an_undeleted_topic_has_its_id_records_configs_and_group_offsets(start_c
     assert "has taken the name" in cluster.cli.run("topic undelete orders", code=1).err
     cluster.cli.run("topic delete orders")
     assert "--topic-id" in cluster.cli.run("topic undelete orders", code=1).err
-    cluster.cli.run(f"topic undelete orders --topic-id {before['id']}")
+    (undeleted,) = cluster.cli.json(f"topic undelete orders --topic-id {before['id']}")
+    assert [(it["start_offset"], it["end_offset"]) for it in undeleted["partitions"]] == [(3, 20)] * 2
     assert cluster.cli.json("topic list --topic orders") == [before]
     assert "123456" in cluster.cli.run("topic describe orders").out
     assert tagged.read(cluster, "orders") == {place: value for place, value in written.items() if place[1] >= 3}

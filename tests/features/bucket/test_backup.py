@@ -99,7 +99,17 @@ def test_one_topic_is_restored_into_the_running_cluster(rig: Rig, config: dict[s
     topic.delete_records(topic.offset())
     rig.next_point()
 
-    site.cli.run(f"backup restore-topic {topic.topic} --as copy --time {point.time_ms} --wait")
+    listed = {it["time_ms"]: it["records"] for it in rig.backup(f"list --topic {topic.topic} -o json").json["points"]}
+    assert (listed[point.time_ms], listed[max(listed)]) == (2410, 0)
+    assert rig.backup(f"list --topic {topic.topic}").rows[-1]["RECORDS"] == "0"
+    rig.backup("list --topic unknown", code=3)
+    empty = site.cli.run(f"backup restore-topic {topic.topic} --as empty --wait")
+    assert "empty-0: no records" in empty.out and "was empty at that point" in empty.err
+
+    (restored,) = site.cli.json(f"backup restore-topic {topic.topic} --as copy --time {point.time_ms} --wait")
+    # The restore has added a marker that aborts the open transaction.
+    assert [(it["start_offset"], it["records"]) for it in restored["partitions"]] == [(100, 2411)]
+    assert restored["groups"] == [{"group": group.group, "partition": 0, "offset": 700}]
     copy = topic.at(site, "copy")
     copy.wait_stable()
     assert (copy.offset(EARLIEST), copy.configs()["max.message.bytes"]) == (100, "654321")

@@ -107,9 +107,25 @@ def test_offsets_are_reset_with_every_strategy(cli: Cli) -> None:
 
 def test_records_are_consumed_again_after_a_reset(cli: Cli) -> None:
     topic, group = _group(cli, 10)
-    cli.run("group reset-offsets", group, "--topic", topic, "--shift-by", -4, "--execute")
+    (row,) = cli.run("group reset-offsets", group, "--topic", topic, "--shift-by", -4, "--execute").rows
+    equal([row[name] for name in ("CURRENT", "NEW", "SKIPPED", "REPEATED")], ["10", "6", "0", "4"], "the report")
     found = cli.run("consume", topic, "--group", group, "--until-end").out.splitlines()
     equal(found, [f"line {n}" for n in range(6, 10)], "the last four")
+
+
+def test_deleted_offsets_are_reported_with_their_values(cli: Cli) -> None:
+    topic, other, group = cli.topic("group", 3), cli.topic("other", 1), unique("group")
+    cli.fill(topic, 7, "--partition", 0)
+    reset = ("group reset-offsets", group, "--topic", f"{topic}:0,1", "--to-latest", "--execute")
+    cli.run(*reset)
+    report = cli.json("group delete-offsets -y", group, f"{topic}:0,2")
+    equal([(row["partition"], row["old_offset"]) for row in report], [(0, 7), (2, None)], "named partitions")
+    done = cli.run("group delete-offsets -y", group, topic, other, code=4)
+    equal(done.out, f"{topic}-1 offset deleted: was at 0\n", "a whole topic")
+    contains(done.err, [f"{other}: {group} has no offsets"], "a topic without offsets")
+    cli.run(*reset)
+    lines = [f"{group} deleted: 2 offsets", f"  {topic}-0: was at 7", f"  {topic}-1: was at 0"]
+    equal(cli.run("group delete -y", group).out.splitlines(), lines, "a group")
 
 
 def test_offsets_and_groups_are_deleted(cli: Cli) -> None:

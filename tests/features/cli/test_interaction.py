@@ -34,7 +34,8 @@ def test_a_pattern_deletes_only_after_a_preview_and_never_an_internal_topic(cli:
     for noun in ("group", "topic"):
         contains(cli.run(f"{noun} delete", pattern, code=2).err, [f"2 {noun}s ({one}, {two})", "--yes"], "the preview")
         contains(cli.run(f"{noun} delete -y", one, f"{stem}-none*", code=3).err, [f"no {noun} matches"], "a typo")
-        equal(cli.run(f"{noun} delete -y", pattern).out, f"{one} deleted\n{two} deleted\n", noun)
+        deleted = [(row["item"], row["done"]) for row in cli.json(f"{noun} delete -y", pattern)]
+        equal(deleted, [(one, "deleted"), (two, "deleted")], noun)
     equal(cli.json("topic delete --if-exists", f"_{stem}*"), [], "an internal topic")
     cli.run("topic describe", internal)
 

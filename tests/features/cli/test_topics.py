@@ -120,12 +120,36 @@ def test_topic_delete_records_deletes_the_records_before_an_offset(cli: Cli) -> 
     topic = cli.topic("trim", 2)
     cli.fill(topic, 20, "--partition", 0)
     deleted = cli.run("topic delete-records -y", f"{topic}:0", "--before-offset", 12)
-    contains(deleted.out, [f"{topic}-0 begins at 12"], "the report")
+    equal(deleted.out, f"{topic}-0 begins at 12: deleted up to 12 records (offsets 0 to 11)\n", "the report")
     equal(cli.lines(topic), [f"line {n}" for n in range(12, 20)], "what is left")
     cli.run("topic delete-records -y", f"{topic}:0", "--before-offset", 99, code=1)
-    cli.run("topic delete-records -y", topic, "--all")
+    equal([row["records"] for row in cli.json("topic delete-records -y", topic, "--all")], [8, 0], "the counts")
     equal(cli.lines(topic), [], "after all")
-    cli.run("topic delete-records -y", topic, "--before-time", "0", code=3)
+
+
+def test_deleting_by_time_empties_a_partition_whose_records_are_all_older(cli: Cli) -> None:
+    topic = cli.topic("aged", 4, retention_ms=-1)
+    old, new = 1_600_000_000_000, 1_700_000_000_000
+    times = {0: [old, old, new], 1: [old, old, old], 2: [new]}
+    records = [{"value": f"{at}", "partition": number, "timestamp": at} for number in times for at in times[number]]
+    cli.run("produce", topic, "--input", "json", stdin="".join(json.dumps(record) + "\n" for record in records))
+    report = cli.json("topic delete-records -y", topic, "--before-time", "2022-01-01")
+    deleted = [(row["partition"], row["start_offset"], row["end_offset"], row["records"]) for row in report]
+    equal(deleted, [(0, 0, 2, 2), (1, 0, 3, 3), (2, 0, 0, 0), (3, 0, 0, 0)], "the report")
+    equal(cli.lines(topic), [f"{new}"] * 2, "what is left")
+    report = cli.json("topic delete-records -y", topic, "--before-time", "2024-01-01")
+    equal(([row["records"] for row in report], cli.lines(topic)), ([1, 0, 1, 0], []), "without any newer record")
+
+
+def test_topic_delete_reports_the_records_of_each_partition(cli: Cli) -> None:
+    one, two = cli.topic("counted", 2), cli.topic("counted", 2)
+    for topic in (one, two):
+        cli.fill(topic, 20, "--partition", 0)
+        cli.run("topic delete-records -y", f"{topic}:0", "--before-offset", 5)
+    lines = [f"{one} deleted: up to 15 records", f"  {one}-0: up to 15 records (offsets 5 to 19)"]
+    equal(cli.run("topic delete -y", one).out.splitlines(), [*lines, f"  {one}-1: no records"], "the text")
+    (row,) = cli.json("topic delete -y", two)
+    equal((row["done"], row["records"], [it["records"] for it in row["partitions"]]), ("deleted", 15, [15, 0]), "JSON")
 
 
 def test_preferred_leaders_are_elected(cli: Cli) -> None:

@@ -45,7 +45,7 @@ def test_schema_commands_register_check_list_and_delete_a_subject(cli: Cli) -> N
     assert cli.run("schema list life").rows == [row]
     assert [row["version"] for row in cli.json("schema list life --all-versions")] == [1, 2]
     assert cli.run("schema get", f"{subject}@1").json == json.loads(record("R", seats="int"))
-    cli.run("schema delete", f"{subject}@1")
+    assert cli.json("schema delete", f"{subject}@1")[0]["versions"] == [1]
     cli.run("schema get", f"{subject}@1", code=3)
     cli.run("schema get --id", first["id"])
     cli.run("schema delete", subject, "absent", "--permanent", code=4)

@@ -174,7 +174,8 @@ def test_the_group_commands_work_on_share_groups(brokers: Brokers, partition: Pa
     member.leave()
     cli.run("group reset-offsets -o json", queue.group, "--all-topics", "--shift-by=-1", "--execute")
     assert queue.progress() == (2, 8)
-    cli.run("group delete-offsets -o json", queue.group, partition.topic, "--yes")
+    (deleted,) = cli.json("group delete-offsets", queue.group, partition.topic, "--yes")
+    assert [it["old_offset"] for it in deleted["partitions"]] == [2]
     assert queue.progress() == (-1, -1)
 
 

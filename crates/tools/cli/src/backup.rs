@@ -3,16 +3,20 @@
 //! The binary supplies the function that reads a bucket ([`ReadBucket`]), because reading needs the
 //! server's crates and this crate does not depend on them.
 
-use std::{collections::BTreeMap, path::PathBuf};
+mod restore;
+
+use std::{collections::BTreeMap, ops::Range, path::PathBuf};
 
 use clap::{Args, Subcommand};
-use ottla_client::{AdminError, CommittedOffset, ErrorCode, RestoredOffset, TopicPartition};
+use ottla_client::TopicPartition;
 use serde_json::{Value, json};
 
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
     failure::{Failure, Outcome},
-    output::{Columns, Report, print, print_json},
+    items::or_dash,
+    offset_range::{self, OffsetRange},
+    output::{Columns, print, print_json},
     session::Session,
     text::{one_line, show_bytes},
     time::{parse_timestamp_or_age, show_timestamp},
@@ -21,17 +25,14 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ottla backup list --url s3://my-bucket/production
+  ottla backup list --config server.properties --topic orders
+      show how many records the topic has at each point
   ottla backup verify --config server.properties
   ottla backup restore-topic orders --as orders-restored --time 2h --wait
 
 `list` and `verify` read the bucket directly, and need no running cluster. With --url, they take the
 bucket's options from OTTLA_REMOTE_STORAGE_OPTIONS. Without --url, they read the URL and the options
 from a node's configuration, as `ottla server` does.";
-
-const RESTORE_EXAMPLES: &str = "\
-Examples:
-  ottla backup restore-topic orders --as orders-restored --wait
-  ottla backup restore-topic orders --as orders-at-noon --time 2026-03-01T12:00:00Z";
 
 /// Arguments of `ottla backup`.
 #[derive(Debug, Args)]
@@ -47,13 +48,20 @@ pub struct BackupArguments {
 enum BackupCommand {
     /// List the restore points in a bucket
     #[command(after_help = EXAMPLES)]
-    List(BucketArguments),
+    List {
+        #[command(flatten)]
+        bucket: BucketArguments,
+        /// Show this topic's record count at each point, which downloads each point's metadata.
+        /// The count includes transaction markers, and records that compaction has removed
+        #[arg(long, value_name = "TOPIC")]
+        topic: Option<String>,
+    },
     /// Download the newest complete restore point and verify its records
     #[command(after_help = EXAMPLES)]
     Verify(BucketArguments),
     /// Restore a topic from the newest restore point into a new topic with unlimited retention
-    #[command(after_help = RESTORE_EXAMPLES)]
-    RestoreTopic(RestoreArguments),
+    #[command(after_help = restore::EXAMPLES)]
+    RestoreTopic(restore::RestoreArguments),
 }
 
 /// Selects a bucket, and the restore points in it.
@@ -70,32 +78,20 @@ pub struct BucketArguments {
     pub time: Option<i64>,
 }
 
-#[derive(Debug, Args)]
-struct RestoreArguments {
-    /// Name of the topic in the backup
-    #[arg(value_name = "TOPIC")]
-    source: String,
-    /// Name of the new topic
-    #[arg(long = "as", value_name = "NEW")]
-    target: String,
-    /// Ignore restore points after this time, given as a timestamp or as an age such as `2h`
-    #[arg(long, value_name = "TIME", value_parser = parse_timestamp_or_age)]
-    time: Option<i64>,
-    /// Wait until the records are downloaded, and every partition has a leader
-    #[arg(long)]
-    wait: bool,
-}
-
 /// A blocking function that reads the restore points in a bucket. Its error is printed, so the
 /// error must not contain credentials.
-pub type ReadBucket =
-    fn(&BucketArguments, Reading) -> Result<BucketReport, Box<dyn std::error::Error + Send + Sync>>;
+pub type ReadBucket = fn(
+    &BucketArguments,
+    &Reading,
+) -> Result<BucketReport, Box<dyn std::error::Error + Send + Sync>>;
 
 /// How much of a bucket a backup command reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reading {
     /// Lists all restore points, without reading their records.
     List,
+    /// Like `List`, and finds the offsets of this topic at each point.
+    ListTopic(String),
     /// Downloads the newest complete restore point and verifies its records.
     Verify,
 }
@@ -115,27 +111,44 @@ pub struct BucketReport {
 
 /// A point in time to which a backup can be restored, once it is complete. `time_ms` is in Unix
 /// milliseconds.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct RestorePoint {
     pub time_ms: i64,
     pub is_complete: bool,
+    /// With [`Reading::ListTopic`], the offsets of the topic's partitions, by number. Empty if the
+    /// point has no such topic, or cannot be read.
+    pub partitions: BTreeMap<i32, Range<i64>>,
+}
+
+impl RestorePoint {
+    fn ranges(&self, topic: &str) -> Vec<OffsetRange> {
+        let range = |(number, offsets): (&i32, &Range<i64>)| OffsetRange {
+            partition: TopicPartition::new(topic, *number),
+            offsets: Some(offsets.clone()),
+        };
+        self.partitions.iter().map(range).collect()
+    }
 }
 
 pub(crate) async fn run(arguments: BackupArguments, read: ReadBucket) -> Outcome {
     let (bucket, reading) = match arguments.command {
-        BackupCommand::List(bucket) => (bucket, Reading::List),
+        BackupCommand::List { bucket, topic } => {
+            (bucket, topic.map_or(Reading::List, Reading::ListTopic))
+        }
         BackupCommand::Verify(bucket) => (bucket, Reading::Verify),
         BackupCommand::RestoreTopic(restore) => {
             let session = Session::open(&arguments.common).await?;
-            return restore_topic(&session, &restore).await;
+            return restore::run(&session, &restore).await;
         }
     };
-    let report = tokio::task::spawn_blocking(move || read(&bucket, reading))
+    let wanted = reading.clone();
+    let report = tokio::task::spawn_blocking(move || read(&bucket, &wanted))
         .await
         .map_err(|error| Failure::failed(error.to_string()))?
         .map_err(|error| Failure::failed(error.to_string()))?;
     let shown = match reading {
-        Reading::List => show_list(&report, arguments.common.output),
+        Reading::List => show_list(&report, None, arguments.common.output),
+        Reading::ListTopic(topic) => show_list(&report, Some(&topic), arguments.common.output),
         Reading::Verify => show_verified(&report, arguments.common.output),
     };
     // If stdout is a closed pipe, `shown` has exit code 0. Return it only if there are no errors.
@@ -150,21 +163,41 @@ pub(crate) async fn run(arguments: BackupArguments, read: ReadBucket) -> Outcome
     ))
 }
 
-fn show_list(report: &BucketReport, format: Format) -> Outcome {
+fn show_list(report: &BucketReport, topic: Option<&str>, format: Format) -> Outcome {
+    if let Some(topic) = topic
+        && report.points.iter().all(|it| it.partitions.is_empty())
+    {
+        return Err(Failure::not_found(format!(
+            "no restore point has a topic {topic}"
+        )));
+    }
     if format == Format::Json {
+        let row = |point: &RestorePoint| {
+            let mut row = to_json(point);
+            if let Some(ranges) = topic.map(|topic| point.ranges(topic)) {
+                row["records"] = json!(offset_range::total(&ranges));
+                row["partitions"] = ranges.iter().map(OffsetRange::to_json).collect();
+            }
+            row
+        };
         return print_json(&json!({
-            "points": Vec::from_iter(report.points.iter().map(to_json)),
+            "points": Vec::from_iter(report.points.iter().map(row)),
             "erasure_conflicts": report.erasure_conflicts,
         }));
     }
-    let mut columns = Columns::new(&["TIME", "STATE"]);
+    let mut columns = Columns::new(match topic {
+        Some(_) => &["TIME", "STATE", "RECORDS#"],
+        None => &["TIME", "STATE"],
+    });
     for point in &report.points {
         let state = if point.is_complete {
             "complete"
         } else {
             "incomplete"
         };
-        columns.row([show_timestamp(point.time_ms), state.to_owned()]);
+        let records = topic.map(|topic| or_dash(offset_range::total(&point.ranges(topic))));
+        let cells = [show_timestamp(point.time_ms), state.to_owned()];
+        columns.row(cells.into_iter().chain(records));
     }
     columns.print()?;
     if !report.erasure_conflicts.is_empty() {
@@ -203,106 +236,4 @@ fn to_json(point: &RestorePoint) -> Value {
         "time_ms": point.time_ms,
         "complete": point.is_complete,
     })
-}
-
-async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outcome {
-    let source = &arguments.source;
-    let target = &arguments.target;
-    let begun = session.admin.restore_topic(source, target, arguments.time);
-    let begun = begun.await?;
-    let time = show_timestamp(begun.point_time_ms);
-    let mut offset_errors = Vec::from_iter(
-        begun
-            .groups_error
-            .iter()
-            .map(|error| format!("no group has offsets in {target}: {error}")),
-    );
-    for rows in begun
-        .groups
-        .chunk_by(|a, b| (&a.group, a.is_share_group) == (&b.group, b.is_share_group))
-    {
-        if let Err(error) = commit_offsets(session, target, rows).await {
-            let offsets = Vec::from_iter(
-                rows.iter()
-                    .map(|row| format!("{target}-{} at {}", row.partition, row.offset)),
-            );
-            offset_errors.push(format!(
-                "cannot set the offsets of group {}, which may have members ({error}): {}. Stop them, and use `ottla group reset-offsets --to-offset`",
-                rows[0].group.as_str(),
-                offsets.join(", ")
-            ));
-        } else if rows[0].is_share_group {
-            eprintln!(
-                "ottla: share group {} gets all records of {target} from its first unacknowledged one on, also those that it had acknowledged",
-                one_line(&rows[0].group)
-            );
-        }
-    }
-    eprintln!(
-        "ottla: {target} has no retention: set retention.ms and retention.bytes when its records may expire"
-    );
-    for error in &offset_errors {
-        eprintln!("ottla: {}", one_line(error));
-    }
-    let state = if arguments.wait {
-        wait_for_download(session, target).await?;
-        "restored"
-    } else {
-        "is being restored"
-    };
-    let mut report = Report::new(session.format);
-    let done = format!("{state} from the point of {time}");
-    if !offset_errors.is_empty() {
-        return Err(Failure::failed(format!(
-            "{target}: {done}, but without the offsets of some groups"
-        )));
-    }
-    report.add(target.as_str(), done, Ok::<(), Failure>(()));
-    report.end()
-}
-
-/// Commits the offsets of one group for `topic`.
-async fn commit_offsets(
-    session: &Session,
-    topic: &str,
-    rows: &[RestoredOffset],
-) -> Result<(), AdminError> {
-    let group = rows[0].group.as_str();
-    let partition = |row: &RestoredOffset| TopicPartition::new(topic, row.partition);
-    let results = if rows[0].is_share_group {
-        let offsets = BTreeMap::from_iter(rows.iter().map(|row| (partition(row), row.offset)));
-        session
-            .admin
-            .alter_share_group_offsets(group, &offsets)
-            .await?
-    } else {
-        let offset = |row: &RestoredOffset| CommittedOffset {
-            metadata: row.metadata.to_string(),
-            ..CommittedOffset::new(row.offset)
-        };
-        session
-            .admin
-            .alter_group_offsets(
-                group,
-                &rows
-                    .iter()
-                    .map(|row| (partition(row), offset(row)))
-                    .collect(),
-            )
-            .await?
-    };
-    Ok(results.into_values().collect::<Result<(), _>>()?)
-}
-
-async fn wait_for_download(session: &Session, topic: &str) -> Outcome {
-    let no_leader = ErrorCode::LeaderNotAvailable.to_string();
-    loop {
-        match session.admin.wait_for_leaders(topic).await {
-            Ok(_) => return Ok(()),
-            Err(AdminError::TimedOut(Some(last))) if last == no_leader => {
-                eprintln!("waiting: the brokers are downloading {topic}");
-            }
-            Err(error) => return Err(Failure::from(error).context("wait for the download")),
-        }
-    }
 }

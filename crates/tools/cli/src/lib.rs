@@ -40,6 +40,7 @@ mod journal;
 #[cfg(test)]
 mod manual;
 mod mirror;
+mod offset_range;
 mod output;
 mod pattern;
 mod produce;

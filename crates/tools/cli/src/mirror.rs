@@ -20,6 +20,7 @@ use crate::{
     confirm::Confirm,
     failure::{Failure, Outcome},
     items::parse_bytes,
+    offset_range,
     output::Report,
     session::Session,
     text::one_line,
@@ -203,7 +204,8 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
             let session = open().await?;
             let name = &mirror.name;
             let found = status::find(&session, name).await?;
-            if found.state.parse() != Ok(MirrorStage::Promoted) {
+            let is_promoted = found.state.parse() == Ok(MirrorStage::Promoted);
+            if !is_promoted {
                 confirm.require(&format!(
                     "delete mirror {name} and all topics, ACLs, quotas and users that it has copied"
                 ))?;
@@ -213,7 +215,11 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
                     one_line(problem)
                 ))?;
             }
-            send(&session, request(name, MirrorAction::Delete), "deleted").await
+            if is_promoted || found.topics.is_empty() {
+                return send(&session, request(name, MirrorAction::Delete), "deleted").await;
+            }
+            let topics = Vec::from_iter(found.topics.iter().map(|topic| &*topic.name));
+            delete_with_topics(&session, name, &topics).await
         }
     }
 }
@@ -273,6 +279,17 @@ async fn accept_gaps(session: &Session, name: &str) -> Outcome {
         "gaps accepted",
     )
     .await
+}
+
+/// Deletes a mirror that is not promoted, which also deletes its `topics`.
+async fn delete_with_topics(session: &Session, name: &str, topics: &[&str]) -> Outcome {
+    let ranges = offset_range::of_topics(session, topics).await;
+    let details = offset_range::details(&Vec::from_iter(ranges.into_values().flatten()));
+    let delete = request(name, MirrorAction::Delete);
+    session.admin.alter_mirror(delete).await?;
+    let mut report = Report::new(session.format);
+    report.add_detailed(name, "deleted", Ok::<_, Failure>(details));
+    report.end()
 }
 
 async fn send(session: &Session, request: MirrorRequest, done: &str) -> Outcome {

@@ -4,6 +4,7 @@ use std::io::{self, Write as _};
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::{
     arguments::Format,
@@ -92,8 +93,38 @@ struct ReportRow {
     done: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    #[serde(flatten)]
+    details: Option<Details>,
     #[serde(skip)]
     failure: Option<Failure>,
+}
+
+/// What a change did to an item, such as the records that each partition lost.
+#[derive(Debug, Serialize)]
+pub(crate) struct Details {
+    /// Continues the item's line.
+    #[serde(skip)]
+    pub(crate) summary: String,
+    /// Indented lines below the item's line.
+    #[serde(skip)]
+    pub(crate) lines: Vec<String>,
+    /// A JSON object with the same facts, whose fields are added to the item's.
+    #[serde(flatten)]
+    pub(crate) fields: Value,
+}
+
+impl ReportRow {
+    /// Returns the lines that report a success.
+    fn text(&self) -> Option<String> {
+        let mut text = format!("{} {}", one_line(&self.item), self.done.as_ref()?);
+        if let Some(details) = &self.details {
+            text += &format!(": {}", details.summary);
+            for line in &details.lines {
+                text += &format!("\n  {}", one_line(line));
+            }
+        }
+        Some(text + "\n")
+    }
 }
 
 impl Report {
@@ -117,8 +148,29 @@ impl Report {
             ok: failure.is_none(),
             done: failure.is_none().then(|| done.into()),
             error: failure.as_ref().map(ToString::to_string),
+            details: None,
             failure,
         });
+    }
+
+    /// Like [`Report::add`], for a success that has details.
+    pub(crate) fn add_detailed(
+        &mut self,
+        item: impl Into<String>,
+        done: impl Into<String>,
+        result: Result<Details, impl Into<Failure>>,
+    ) {
+        match result {
+            Ok(details) => self.rows.push(ReportRow {
+                item: item.into(),
+                ok: true,
+                done: Some(done.into()),
+                error: None,
+                details: Some(details),
+                failure: None,
+            }),
+            Err(error) => self.add(item, done, Err(error)),
+        }
     }
 
     /// Prints successes to standard output and failures to standard error, and returns the overall
@@ -127,10 +179,7 @@ impl Report {
         match self.format {
             Format::Json => print_json(&self.rows)?,
             Format::Table => {
-                let done = self.rows.iter().filter_map(|row| {
-                    let done = row.done.as_ref()?;
-                    Some(format!("{} {done}\n", crate::text::one_line(&row.item)))
-                });
+                let done = self.rows.iter().filter_map(ReportRow::text);
                 print(&done.collect::<String>())?;
             }
         }

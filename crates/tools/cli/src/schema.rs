@@ -16,12 +16,12 @@ use crate::{
     confirm::Confirm,
     failure::{Exit, Failure, Outcome},
     items::parse_pair,
-    output::{Columns, Report, print, print_json},
+    output::{Columns, Details, Report, print, print_json},
     registry::{
         Definition, Registered, Registry, RegistryUrls, SchemaReference, SubjectVersion, escape,
         subject_path,
     },
-    text::one_line,
+    text::{counted, one_line},
 };
 
 const EXAMPLES: &str = "\
@@ -144,7 +144,7 @@ pub(crate) async fn run(arguments: SchemaArguments) -> Outcome {
                     .map(|version| format!("@{version}"))
                     .unwrap_or_default();
                 let deleted = delete(registry, &target, permanent).await;
-                report.add(target.subject + &version, "deleted", deleted);
+                report.add_detailed(target.subject + &version, "deleted", deleted);
             }
             report.end()
         }
@@ -248,7 +248,7 @@ async fn check(registry: &Registry, candidate: &Candidate, format: Format) -> Ou
     ))
 }
 
-async fn delete(registry: &Registry, target: &SubjectVersion, permanent: bool) -> Outcome {
+async fn delete(registry: &Registry, target: &SubjectVersion, permanent: bool) -> Outcome<Details> {
     let path = target
         .version
         .map_or_else(|| subject_path(&target.subject), |_| target.path());
@@ -262,7 +262,16 @@ async fn delete(registry: &Registry, target: &SubjectVersion, permanent: bool) -
             .call("DELETE", &format!("{path}?permanent=true"), "")
             .await;
     }
-    deleted.map(drop)
+    let versions = match deleted? {
+        Value::Array(versions) => versions,
+        version => vec![version],
+    };
+    let numbers = Vec::from_iter(versions.iter().map(Value::to_string)).join(", ");
+    Ok(Details {
+        summary: format!("{} ({numbers})", counted(versions.len(), "version")),
+        lines: Vec::new(),
+        fields: json!({"versions": versions}),
+    })
 }
 
 fn show(format: Format, document: &Value, lines: impl IntoIterator<Item = String>) -> Outcome {

@@ -12,6 +12,8 @@ use crate::{
 
 /// Timeout for the initial connection. It is short so that a wrong address fails quickly.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
+/// Timeout for a lookup that only adds detail to a report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_PORT: u16 = 9092;
 
 /// A connected admin client and the command's output options.
@@ -99,6 +101,18 @@ impl Session {
             timeout,
             bootstrap,
         })
+    }
+
+    /// Returns a session with a short timeout, for lookups that only add detail to the report of a
+    /// change, and so must not hold it up.
+    pub(crate) fn for_report(&self) -> Session {
+        let timeout = self.timeout.min(REPORT_TIMEOUT);
+        Session {
+            admin: self.admin.clone().timeout(timeout),
+            timeout,
+            bootstrap: self.bootstrap.clone(),
+            ..*self
+        }
     }
 
     /// Returns the brokers to query, and the brokers that are down. If `selected` is not empty, the

@@ -6,13 +6,15 @@ mod import;
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 
-use ottla_client::StrayPartition;
+use ottla_client::{StrayPartition, TopicPartition};
 use ottla_types::StrayKind;
 
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
     failure::{Exit, Failure, Outcome},
-    output::{Columns, Report, print_json},
+    items::or_dash,
+    offset_range::OffsetRange,
+    output::{Columns, Details, Report, print_json},
     session::Session,
     text::show_bytes,
 };
@@ -163,9 +165,31 @@ async fn purge(session: &Session, arguments: &PurgeArguments) -> Outcome {
     let mut report = Report::new(session.format);
     for stray in &strays {
         let item = format!("{} on broker {}", stray.directory, stray.broker);
-        report.add(item, "purged", session.admin.purge_stray(stray).await);
+        let range = range_of(stray);
+        let size = show_bytes(stray.size_bytes.cast_unsigned());
+        let mut details = Details {
+            summary: format!("{}, {}, {size}", range.partition, range.show()),
+            lines: Vec::new(),
+            fields: range.to_json(),
+        };
+        details.fields["broker"] = json!(stray.broker);
+        details.fields["size_bytes"] = json!(stray.size_bytes);
+        let result = session.admin.purge_stray(stray).await;
+        report.add_detailed(item, "purged", result.map(|()| details));
     }
     report.end()
+}
+
+/// Returns the offsets of a stray. They are unknown if it cannot be read, or holds only corrupt
+/// segments.
+fn range_of(stray: &StrayPartition) -> OffsetRange {
+    let offsets = stray.log_start_offset..stray.log_end_offset;
+    let is_whole = StrayKind::of(stray.id) == StrayKind::WholeLog;
+    let is_known = stray.error.is_none() && (is_whole || !offsets.is_empty());
+    OffsetRange {
+        partition: TopicPartition::new(&*stray.topic, stray.partition),
+        offsets: is_known.then_some(offsets),
+    }
 }
 
 fn show(strays: &[StrayPartition], format: Format) -> Outcome {
@@ -182,6 +206,7 @@ fn show(strays: &[StrayPartition], format: Format) -> Outcome {
                 "size_bytes": stray.size_bytes,
                 "log_start_offset": stray.log_start_offset,
                 "log_end_offset": stray.log_end_offset,
+                "records": range_of(stray).records(),
                 "last_epoch": stray.last_epoch,
                 "error": stray.error.as_deref(),
             })
@@ -194,6 +219,7 @@ fn show(strays: &[StrayPartition], format: Format) -> Outcome {
         "BROKER#",
         "START#",
         "END#",
+        "RECORDS#",
         "EPOCH#",
         "SIZE#",
         "TOPIC-ID",
@@ -207,6 +233,7 @@ fn show(strays: &[StrayPartition], format: Format) -> Outcome {
             stray.broker.to_string(),
             stray.log_start_offset.to_string(),
             stray.log_end_offset.to_string(),
+            or_dash(range_of(stray).records()),
             stray.last_epoch.to_string(),
             show_bytes(stray.size_bytes.cast_unsigned()),
             stray.topic_id.as_deref().unwrap_or("-").to_owned(),

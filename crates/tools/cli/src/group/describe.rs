@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use ottla_client::{
     AdminError, CommittedOffset, ErrorCode, GroupDescription, GroupMember, GroupState, GroupType,
-    IsolationLevel, OffsetSpec, TopicPartition,
+    OffsetSpec, TopicPartition,
 };
 use serde::Serialize;
 
@@ -14,6 +14,7 @@ use crate::{
     arguments::Format,
     failure::{Failure, Outcome},
     items::or_dash,
+    offset_range::known_offsets,
     output::{Columns, print, print_json},
     session::Session,
     text::one_line,
@@ -253,14 +254,10 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
     // a topic, so list a topic's other partitions only for groups that subscribe.
     let reads_whole_topics = !group.protocol_type.is_empty();
     let led = resolve(session, &mut partitions, reads_whole_topics).await?;
-    let ends = offsets(session, led, OffsetSpec::Latest).await;
+    let ends = known_offsets(session, &led, OffsetSpec::Latest).await;
     let uncommitted = ends.keys().filter(|key| !committed.contains_key(key));
-    let starts = offsets(
-        session,
-        uncommitted.cloned().collect(),
-        OffsetSpec::Earliest,
-    )
-    .await;
+    let uncommitted = Vec::from_iter(uncommitted.cloned());
+    let starts = known_offsets(session, &uncommitted, OffsetSpec::Earliest).await;
     let rows: Vec<Row> = partitions
         .iter()
         .map(|partition| {
@@ -345,21 +342,6 @@ pub(crate) async fn resolve(
         .iter()
         .filter(|partition| metadata.leader(partition).is_some());
     Ok(led.cloned().collect())
-}
-
-/// Returns the offsets of the partitions whose leader responds.
-pub(crate) async fn offsets(
-    session: &Session,
-    partitions: Vec<TopicPartition>,
-    spec: OffsetSpec,
-) -> ByPartition<i64> {
-    let wanted = partitions.into_iter().map(|key| (key, spec)).collect();
-    let isolation = IsolationLevel::ReadUncommitted;
-    let responses = session.admin.list_offsets(wanted, isolation).await;
-    responses
-        .into_iter()
-        .filter_map(|(partition, response)| Some((partition, response.ok()?.offset?)))
-        .collect()
 }
 
 async fn blocking_transactions(session: &Session, rows: &[Row]) -> Vec<Blocking> {

@@ -1,18 +1,20 @@
 //! `group delete`, `group delete-offsets` and `group remove-member`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use ottla_client::{GroupType, MemberToRemove, TopicPartition};
+use ottla_client::{CommittedOffset, GroupType, MemberToRemove, TopicPartition};
+use serde_json::{Value, json};
 
-use super::describe::{existing, group_type};
+use super::describe::{existing, group_type, stored_offsets};
 use crate::{
     confirm::Confirm,
     failure::{Failure, Outcome},
     items::{TopicSlice, show_slices},
-    output::Report,
+    output::{Details, Report},
     pattern::Selection,
     session::Session,
+    text::counted,
 };
 
 #[derive(Debug, Args)]
@@ -37,10 +39,44 @@ pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Ou
     arguments.confirm.require(&action)?;
     let mut report = Report::new(session.format);
     for group in &selection.names {
+        let offsets = offsets_for_report(session, group).await;
         let result = session.admin.delete_group(group).await;
-        report.add(group, "deleted", result);
+        report.add_detailed(group, "deleted", result.map(|()| details(offsets.as_ref())));
     }
     report.end()
+}
+
+type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
+
+/// Returns the offsets of a group of any type, or `None` if they cannot be read.
+async fn offsets_for_report(session: &Session, group: &str) -> Option<Offsets> {
+    let session = session.for_report();
+    let is_share = group_type(&session, group).await.ok()? == Some(GroupType::Share);
+    let (offsets, _) = stored_offsets(&session, group, is_share).await.ok()?;
+    Some(offsets)
+}
+
+/// Reports deleted offsets with their values, so that they can be set again.
+fn details(deleted: Option<&Offsets>) -> Details {
+    let rows = || deleted.into_iter().flatten();
+    let lines = rows().map(|(partition, old)| format!("{partition}: was at {}", old.offset));
+    let partitions = rows().map(|(partition, old)| to_json(partition, Some(old.offset)));
+    Details {
+        summary: match deleted {
+            Some(deleted) => counted(deleted.len(), "offset"),
+            None => "its offsets could not be read".to_owned(),
+        },
+        lines: lines.collect(),
+        fields: json!({"partitions": deleted.map(|_| Vec::from_iter(partitions))}),
+    }
+}
+
+fn to_json(partition: &TopicPartition, old_offset: Option<i64>) -> Value {
+    json!({
+        "topic": &*partition.topic,
+        "partition": partition.partition,
+        "old_offset": old_offset,
+    })
 }
 
 #[derive(Debug, Args)]
@@ -102,7 +138,20 @@ pub(crate) async fn offsets(session: &Session, arguments: &DeleteOffsetsArgument
         .map_err(|error| Failure::from(error).context(format!("group {group}")))?;
     let mut report = Report::new(session.format);
     for (partition, result) in results {
-        report.add(partition.to_string(), "offset deleted", result);
+        let old = committed.get(&partition).map(|old| old.offset);
+        let details = Details {
+            summary: old.map_or("there was none".to_owned(), |old| format!("was at {old}")),
+            lines: Vec::new(),
+            fields: to_json(&partition, old),
+        };
+        let result = result.map(|()| details);
+        report.add_detailed(partition.to_string(), "offset deleted", result);
+    }
+    for slice in &arguments.slices {
+        if !partitions.iter().any(|it| *it.topic == *slice.topic) {
+            let failure = Failure::not_found(format!("{group} has no offsets for this topic"));
+            report.add(&slice.topic, "", Err(failure));
+        }
     }
     report.end()
 }
@@ -125,6 +174,7 @@ async fn share_offsets(session: &Session, arguments: &DeleteOffsetsArguments) ->
         .collect();
     let mut report = Report::new(session.format);
     let group = &arguments.group;
+    let stored = offsets_for_report(session, group).await;
     let results = session
         .admin
         .delete_share_group_offsets(group, &topics)
@@ -132,7 +182,12 @@ async fn share_offsets(session: &Session, arguments: &DeleteOffsetsArguments) ->
     for (topic, result) in
         results.map_err(|error| Failure::from(error).context(format!("group {group}")))?
     {
-        report.add(topic, "offsets deleted", result);
+        let mut deleted = stored.clone();
+        if let Some(deleted) = &mut deleted {
+            deleted.retain(|partition, _| *partition.topic == *topic);
+        }
+        let result = result.map(|()| details(deleted.as_ref()));
+        report.add_detailed(topic, "offsets deleted", result);
     }
     report.end()
 }

@@ -16,6 +16,7 @@ use crate::{
     items::{TopicSlice, or_dash},
     output::{Columns, print_json},
     session::Session,
+    text::counted,
     time::{parse_duration, parse_timestamp},
     topic::partitions_of,
 };
@@ -97,8 +98,13 @@ impl ResetArguments {
 struct Row {
     topic: String,
     partition: i32,
+    /// The offset before the reset.
     current_offset: Option<i64>,
     new_offset: Option<i64>,
+    /// The number of offsets by which the group moves forward.
+    skipped: Option<i64>,
+    /// The number of offsets by which the group moves back.
+    repeated: Option<i64>,
     note: Option<&'static str>,
     error: Option<String>,
 }
@@ -132,11 +138,16 @@ pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcom
         if let Ok((offset, _)) = decided {
             offsets.insert(partition.clone(), CommittedOffset::new(offset));
         }
+        let new_offset = decided.ok().map(|(offset, _)| offset);
+        let known = new_offset.zip(planned.current);
+        let shift = known.map(|(new, current)| new.saturating_sub(current));
         rows.push(Row {
             topic: partition.topic.to_string(),
             partition: partition.partition,
             current_offset: planned.current,
-            new_offset: decided.ok().map(|(offset, _)| offset),
+            new_offset,
+            skipped: shift.map(|shift| shift.max(0)),
+            repeated: shift.map(|shift| shift.saturating_neg().max(0)),
             note: decided.ok().and_then(|(_, note)| note),
             error: decided.err().map(str::to_owned),
         });
@@ -212,6 +223,8 @@ async fn execute(
         let partition = TopicPartition::new(row.topic.as_str(), row.partition);
         if let Some(Err(rejection)) = results.get(&partition) {
             row.error = Some(rejection.to_string());
+            row.skipped = None;
+            row.repeated = None;
         }
     }
     Ok(())
@@ -225,20 +238,35 @@ fn show(session: &Session, arguments: &ResetArguments, rows: &[Row]) -> Outcome 
             partitions: rows,
         });
     }
-    let mut columns = Columns::new(&["TOPIC", "PARTITION#", "CURRENT#", "NEW#", "NOTE", "ERROR"]);
+    let mut columns = Columns::new(&[
+        "TOPIC",
+        "PARTITION#",
+        "CURRENT#",
+        "NEW#",
+        "SKIPPED#",
+        "REPEATED#",
+        "NOTE",
+        "ERROR",
+    ]);
     for row in rows {
         columns.row([
             row.topic.clone(),
             row.partition.to_string(),
             or_dash(row.current_offset),
             or_dash(row.new_offset),
+            or_dash(row.skipped),
+            or_dash(row.repeated),
             row.note.unwrap_or_default().to_owned(),
             row.error.clone().unwrap_or_default(),
         ]);
     }
     columns.print()?;
+    let reset = rows.iter().filter(|row| row.error.is_none()).count();
     if !arguments.execute {
         eprintln!("nothing was changed: add --execute to apply the reset");
+    } else if reset > 0 {
+        let reset = counted(reset, "partition");
+        eprintln!("reset {reset}; CURRENT is the offset before the reset");
     }
     Ok(())
 }

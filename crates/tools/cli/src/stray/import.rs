@@ -83,6 +83,12 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
     };
     topic.configs.extend(unique_pairs(&arguments.config)?);
     topic.replication_factor = arguments.replication_factor;
+    let has_stray = BTreeSet::from_iter(chosen.iter().map(|stray| stray.partition));
+    let empty = (existing..count).filter(|partition| !has_stray.contains(partition));
+    let empty = Vec::from_iter(empty.map(|partition| partition.to_string())).join(", ");
+    if !empty.is_empty() {
+        eprintln!("these partitions have no stray to import, and start empty: {empty}");
+    }
     if !arguments.execute {
         show(&chosen, session.format)?;
         eprintln!("nothing was changed: --execute imports these copies into {name}");

@@ -9,6 +9,7 @@ use crate::{
     confirm::Confirm,
     failure::{Failure, Outcome},
     items::{parse_config, parse_replicas, unique_pairs},
+    offset_range,
     output::Report,
     pattern::Selection,
     session::Session,
@@ -143,6 +144,7 @@ pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Ou
     if !arguments.confirm.is_given() {
         confirm_deletion(session, &selection, arguments.confirm).await?;
     }
+    let mut ranges = offset_range::of_topics(session, &names).await;
     let results = session.admin.delete_topics(&names).await?;
     let mut report = Report::new(session.format);
     for (name, result) in results {
@@ -151,7 +153,8 @@ pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Ou
             report.add(name, "does not exist", Ok::<(), Failure>(()));
             continue;
         }
-        report.add(name, "deleted", result);
+        let details = offset_range::details(&ranges.remove(&*name).unwrap_or_default());
+        report.add_detailed(name, "deleted", result.map(|()| details));
     }
     report.end()
 }

@@ -10,7 +10,8 @@ use crate::{
     confirm::Confirm,
     failure::{Failure, Outcome},
     items::{TopicSlice, show_slices},
-    output::Report,
+    offset_range::{OffsetRange, known_offsets},
+    output::{Details, Report},
     session::Session,
     time::{parse_timestamp_or_age, show_timestamp},
 };
@@ -20,8 +21,10 @@ Examples:
   ottla topic delete-records orders:0 --before-offset 1000
       set the log start offset of partition 0 to 1000
   ottla topic delete-records orders --before-time 7d
-      delete records older than a week; partitions without any newer record are skipped
-  ottla topic delete-records orders --all";
+      delete records older than a week
+  ottla topic delete-records orders --all
+
+--before-time deletes up to the first record at or after that time, or all records if there is none.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -47,25 +50,11 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
     let partitions = select::partitions_of(session, &arguments.slices).await?;
     let before: BTreeMap<TopicPartition, Option<i64>> = match arguments.before_time {
         None => partitions
-            .into_iter()
-            .map(|partition| (partition, arguments.before_offset))
+            .iter()
+            .map(|partition| (partition.clone(), arguments.before_offset))
             .collect(),
-        Some(timestamp) => {
-            let spec = OffsetSpec::Timestamp(timestamp);
-            let isolation = IsolationLevel::ReadUncommitted;
-            let found = offsets::list(session, &partitions, spec, isolation).await?;
-            let known = found.into_iter();
-            known
-                .filter_map(|(partition, found)| Some((partition, Some(found.offset?))))
-                .collect()
-        }
+        Some(timestamp) => ends_of_older_records(session, &partitions, timestamp).await?,
     };
-    if before.is_empty() {
-        return Err(
-            Failure::not_found("no partition has a record at or after that time")
-                .hint("use --all to delete all records"),
-        );
-    }
     let which = match (arguments.before_offset, arguments.before_time) {
         (Some(offset), _) => format!("the records below offset {offset}"),
         (_, Some(time)) => format!("the records before {}", show_timestamp(time)),
@@ -76,6 +65,7 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
         show_slices(&arguments.slices)
     );
     arguments.confirm.require(&action)?;
+    let old_starts = known_offsets(&session.for_report(), &partitions, OffsetSpec::Earliest).await;
     let mut report = Report::new(session.format);
     for (partition, result) in session.admin.delete_records(before).await {
         let done = match &result {
@@ -83,7 +73,7 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
             Err(_) => String::new(),
         };
         // DeleteRecords returns only an error code, so explain here how to lift the protection.
-        let result = result.map(drop).map_err(|error| match error {
+        let result = result.map_err(|error| match error {
             AdminError::Rejected(error) if error.code == ErrorCode::InvalidTopicException => {
                 Failure::failed("internal topics are protected against DeleteRecords").hint(
                     "to override, set the topic's configs ottla.internal.topic.protection=false, retention.ms=-1 and \
@@ -97,7 +87,39 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
             }
             error => error.into(),
         });
-        report.add(partition.to_string(), done, result);
+        let details = result.map(|start| {
+            let deleted = OffsetRange {
+                partition: partition.clone(),
+                offsets: old_starts.get(&partition).map(|old| *old..start),
+            };
+            Details {
+                summary: format!("deleted {}", deleted.show()),
+                lines: Vec::new(),
+                fields: deleted.to_json(),
+            }
+        });
+        report.add_detailed(partition.to_string(), done, details);
     }
     report.end()
+}
+
+/// Returns each partition's first offset at or after `timestamp`, or its end if all its records are
+/// older.
+async fn ends_of_older_records(
+    session: &Session,
+    partitions: &[TopicPartition],
+    timestamp: i64,
+) -> Outcome<BTreeMap<TopicPartition, Option<i64>>> {
+    let list = |spec| offsets::list(session, partitions, spec, IsolationLevel::ReadUncommitted);
+    // Read the ends first, so that a record that arrives between the two lookups is kept.
+    let ends = list(OffsetSpec::Latest).await?;
+    let newer = list(OffsetSpec::Timestamp(timestamp)).await?;
+    let offsets = ends.into_iter().map(|(partition, end)| {
+        let first_newer = newer.get(&partition).and_then(|found| found.offset);
+        match first_newer.or(end.offset) {
+            Some(offset) => Ok((partition, Some(offset))),
+            None => Err(Failure::failed("its leader reported no end offset").context(partition)),
+        }
+    });
+    offsets.collect()
 }

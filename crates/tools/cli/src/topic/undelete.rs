@@ -3,13 +3,16 @@
 use clap::Args;
 use ottla_client::{AdminError, DeletedTopic, ErrorCode, TopicId};
 use serde::Serialize;
+use serde_json::json;
 
 use crate::{
     arguments::Format,
     confirm::Confirm,
     failure::{Failure, Outcome},
-    output::{Columns, Report, print_json},
+    offset_range,
+    output::{Columns, Details, Report, print_json},
     session::Session,
+    text::counted,
     time::show_timestamp,
 };
 
@@ -109,8 +112,13 @@ pub(super) async fn undelete(session: &Session, arguments: &DeletedArguments) ->
             Failure::failed(problem).hint("`ottla cluster health` shows what they wait for")
         );
     }
+    let result = match result {
+        Ok(()) => Ok(offset_range::of_topic(session, &topic.name).await),
+        Err(error) => Err(error),
+    };
+    let details = result.map(|ranges| offset_range::details(&ranges));
     let mut report = Report::new(session.format);
-    report.add(topic.name.to_string(), "undeleted", result);
+    report.add_detailed(topic.name.to_string(), "undeleted", details);
     report.end()
 }
 
@@ -122,11 +130,14 @@ pub(super) async fn purge(session: &Session, arguments: &PurgeArguments) -> Outc
     );
     arguments.confirm.require(&action)?;
     let mut report = Report::new(session.format);
-    report.add(
-        topic.name.to_string(),
-        "purged",
-        session.admin.purge_topic(&topic).await,
-    );
+    // A deleted topic has no leaders that could report its offsets.
+    let details = Details {
+        summary: format!("all records of {}", counted(topic.partitions, "partition")),
+        lines: Vec::new(),
+        fields: json!({"topic_id": id_of(&topic), "partition_count": topic.partitions}),
+    };
+    let result = session.admin.purge_topic(&topic).await;
+    report.add_detailed(topic.name.to_string(), "purged", result.map(|()| details));
     report.end()
 }
 

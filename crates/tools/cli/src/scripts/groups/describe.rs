@@ -12,8 +12,9 @@ use ottla_client::{
 
 use super::lookup::{consumer_group, failure_text};
 use crate::{
-    group::describe::{offsets, resolve},
+    group::describe::resolve,
     items::or_dash,
+    offset_range::known_offsets,
     scripts::{
         error::{Error, Exception, Result},
         java::{Column, say, table},
@@ -117,7 +118,7 @@ async fn lag(session: &Session, name: &str, group: &GroupDescription, is_verbose
         return Ok(());
     }
     let led = resolve(session, &mut partitions, false).await?;
-    let ends = offsets(session, led, OffsetSpec::Latest).await;
+    let ends = known_offsets(session, &led, OffsetSpec::Latest).await;
     let rows = owned.into_iter().map(|(key, member)| {
         let committed = committed.get(key);
         let end = ends.get(key);
