@@ -89,9 +89,10 @@ def test_a_short_chaos_run_passes_and_leaves_no_file_but_its_report(binary: Path
     ("kill 1 for 1s\nwipe 1 for 1s and wipe 2 for 1s", (), "line 2 (wipe 1 for 1s and wipe 2 for 1s): a wipe is safe"),
     ("power all for 1s", ("--override", "log.flush.interval.messages=1000"), "before fsync"),
     ("\nkill leader 5s", (), "scenario.txt: line 2: expected"),
+    ("\ufeffwait 1s\r\nkill leader 5s", (), "scenario.txt: line 2: expected"),
     ("wipe 1 for 1s", ("--compose", "compose.yml", "--project-name", "test"), "confirm with --yes"),
     ("wipe 1 for 1s", ("--compose", "compose.yml", "--yes"), "a wipe needs --project-name"),
-], ids=["two-wipes", "no-fsync", "syntax", "unconfirmed-wipe", "unnamed-project"])
+], ids=["two-wipes", "no-fsync", "syntax", "byte-order-mark", "unconfirmed-wipe", "unnamed-project"])
 def test_an_invalid_chaos_scenario_is_refused_before_any_node_starts(
     binary: Path, workspace: Path, scenario: str, arguments: tuple[str, ...], message: str
 ) -> None:

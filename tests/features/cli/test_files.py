@@ -20,7 +20,7 @@ def save(path: Path, text: str, encoding: str) -> Path:
 
 
 def script(cli: Cli, line: str, *arguments: object, code: int = 0) -> str:
-    return replace(cli, bootstrap="").run(line, "--bootstrap-server", cli.bootstrap, *arguments, code=code).all
+    return replace(cli, bootstrap="").run(line, *arguments, "--bootstrap-server", cli.bootstrap, code=code).all
 
 
 def reset(cli: Cli, group: str, *arguments: object, code: int = 0) -> str:

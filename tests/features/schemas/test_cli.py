@@ -33,6 +33,15 @@ def register(cli: Cli, subject: str, text: str, *options: str) -> dict:
     return cli.json("schema register", subject, "-", "--type", "avro", *options, stdin=text)
 
 
+def test_a_schema_from_windows_is_the_same_schema(cli: Cli) -> None:
+    text = 'syntax = "proto3";\nmessage R {\n  string a = 1 [json_name = "Größe"];\n}\n'
+    line = "schema register windows-value - --type protobuf"
+    clean = cli.json(line, stdin=text)
+    for encoding in ("utf-8-sig", "utf-16"):
+        assert cli.json(line, stdin=text.replace("\n", "\r\n").encode(encoding))["id"] == clean["id"]
+    assert "line 3: invalid UTF-8" in cli.run(line, stdin=text.encode("latin-1"), code=1).err
+
+
 def test_schema_commands_register_check_list_and_delete_a_subject(cli: Cli) -> None:
     subject = "life/cycle value"
     first = register(cli, subject, record("R", seats="int"))
