@@ -14,13 +14,14 @@ use ottla_client::{AdminError, ConfigEntry, ConfigResource as Resource, RequestE
 use ottla_config::{
     DEAD_LETTER_CREATION, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, GroupSettings,
     REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config, check_topic_config, group_key,
+    is_copied, is_less_durable,
 };
 use ottla_metadata::{ConfigResource, CopiedAccess, Image, Setting, SettingValue, Settings};
 use ottla_types::validate_topic_name;
 
 use crate::{
     context::{Context, MirrorError},
-    durability::{Treatment, WeakSettings, is_less_durable},
+    durability::{Treatment, WeakSettings},
     enforcement::source_acls,
     source::{Listing, Source, is_data},
 };
@@ -35,22 +36,6 @@ const REPLICAS: usize = 3;
 /// The maximum number of ACLs after narrowing them to the copied topics. A prefixed or wildcard ACL
 /// becomes one ACL for each topic that it matches.
 const NARROWED_ACLS_MAX: usize = 100_000;
-/// The topic configs that are copied even if the source's topic only inherits them from its
-/// brokers, because applications depend on their values.
-const INHERITED: [&str; 12] = [
-    "cleanup.policy",
-    "compression.type",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.decompressed.message.bytes",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
 
 type Configs = BTreeMap<String, String>;
 
@@ -144,9 +129,7 @@ impl Target {
             Some(own) => entry.value.as_ref() != Some(own),
             None => entry.source != BY_DEFAULT,
         };
-        // The lists of throttled replicas are never copied, because they name the source's brokers.
-        !key.ends_with(".replication.throttled.replicas")
-            && (entry.source == OF_TOPIC || (differs && INHERITED.contains(&key)))
+        is_copied(key, entry.source == OF_TOPIC, differs)
     }
 }
 

@@ -24,6 +24,7 @@
 mod access;
 mod alter;
 mod cleaner;
+mod copied;
 mod declared_topics;
 mod describe;
 mod docs;
@@ -68,6 +69,7 @@ pub use alter::{
     check_topic_config, check_topic_configs,
 };
 pub use cleaner::CleanerConfig;
+pub use copied::{is_copied, is_durability_key, is_less_durable};
 pub use declared_topics::{CREATE_TOPICS, DeclaredTopic, DeclaredTopicError};
 pub use describe::{
     ClusterFacts, ConfigEntry, describe_broker, describe_cluster_default, describe_topic,
