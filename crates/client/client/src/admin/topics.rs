@@ -83,6 +83,38 @@ impl Admin {
         topics: &[NewTopic],
         validate_only: bool,
     ) -> Result<BTreeMap<String, Result<(), BrokerError>>, AdminError> {
+        let response = self.request_creation(topics, validate_only).await?;
+        let rows = response.topics.iter().map(|topic| {
+            let result = check_item(topic.error_code, topic.error_message.as_ref());
+            (topic.name.0.to_string(), result)
+        });
+        Ok(rows.collect())
+    }
+
+    /// Returns the configs that `topic` would have, without creating it. They are empty if the
+    /// caller may not describe them.
+    ///
+    /// # Errors
+    /// The request failed, or the topic would be rejected.
+    pub async fn preview_topic(
+        &self,
+        topic: &NewTopic,
+    ) -> Result<BTreeMap<String, String>, AdminError> {
+        let topics = std::slice::from_ref(topic);
+        let row = self.request_creation(topics, true).await?.topics.pop();
+        let row = row.ok_or_else(|| super::route::missing_in_response(&topic.name))?;
+        check_item(row.error_code, row.error_message.as_ref())?;
+        let configs = row.configs.into_iter().flatten();
+        Ok(configs
+            .filter_map(|config| Some((config.name.to_string(), config.value?.to_string())))
+            .collect())
+    }
+
+    async fn request_creation(
+        &self,
+        topics: &[NewTopic],
+        validate_only: bool,
+    ) -> Result<ottla_wire::messages::CreateTopicsResponse, AdminError> {
         let build = |_version: i16| {
             CreateTopicsRequest::default()
                 .with_topics(topics.iter().map(creatable).collect())
@@ -92,14 +124,8 @@ impl Admin {
         let error_of = |response: &ottla_wire::messages::CreateTopicsResponse| {
             first_transient(response.topics.iter().map(|topic| topic.error_code))
         };
-        let response = self
-            .send_to_any(RetryPolicy::IfNotSent, build, error_of)
-            .await?;
-        let rows = response.topics.iter().map(|topic| {
-            let result = check_item(topic.error_code, topic.error_message.as_ref());
-            (topic.name.0.to_string(), result)
-        });
-        Ok(rows.collect())
+        self.send_to_any(RetryPolicy::IfNotSent, build, error_of)
+            .await
     }
 
     /// Creates one topic.

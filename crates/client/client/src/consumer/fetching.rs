@@ -177,6 +177,7 @@ impl Consumer {
         let was_preferred = state
             .preferred
             .is_some_and(|(replica, _)| replica == broker);
+        state.fetch_error = None;
         if data.error == ErrorCode::None {
             state.high_watermark = data.high_watermark.or(state.high_watermark);
             state.last_stable_offset = data.last_stable_offset.or(state.last_stable_offset);
@@ -232,6 +233,7 @@ impl Consumer {
                 }
             },
             error if error.is_retriable() || is_stale_metadata(error) => {
+                state.fetch_error = Some(error);
                 if !data.learned_leader {
                     state.not_before = Some(now + config.client.retry_backoff);
                     self.cluster.request_refresh();

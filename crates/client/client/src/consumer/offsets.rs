@@ -41,6 +41,11 @@ impl Consumer {
         self.partitions.get(partition)?.log_start_offset
     }
 
+    /// Returns the error of the partition's last fetch, if the consumer is retrying after one.
+    pub fn fetch_error(&self, partition: &TopicPartition) -> Option<ErrorCode> {
+        self.partitions.get(partition)?.fetch_error
+    }
+
     /// Moves the partition's position to `offset`.
     ///
     /// # Errors

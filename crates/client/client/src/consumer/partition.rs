@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use tokio::time::Instant;
 
 use ottla_types::BrokerId;
+use ottla_wire::ErrorCode;
 
 use super::{decode::Decoded, record::ConsumerRecord};
 use crate::offsets::{IsolationLevel, OffsetSpec};
@@ -70,6 +71,8 @@ pub(super) struct PartitionState {
     pub(super) high_watermark: Option<i64>,
     pub(super) last_stable_offset: Option<i64>,
     pub(super) log_start_offset: Option<i64>,
+    /// The retriable error of the last fetch, if it had one.
+    pub(super) fetch_error: Option<ErrorCode>,
     /// The preferred read replica and its expiry time (KIP-392).
     pub(super) preferred: Option<(BrokerId, Instant)>,
     buffered: VecDeque<ConsumerRecord>,
@@ -94,6 +97,7 @@ impl PartitionState {
             high_watermark: None,
             last_stable_offset: None,
             log_start_offset: None,
+            fetch_error: None,
             preferred: None,
             buffered: VecDeque::new(),
             buffered_until: None,

@@ -54,6 +54,20 @@ pub struct GroupOffsets {
     pub(crate) offsets: BTreeMap<TopicPartition, CommittedOffset>,
 }
 
+impl GroupOffsets {
+    /// Creates offsets for a group that has no members, which only the transactional id fences.
+    pub fn without_member(
+        group_id: impl Into<String>,
+        offsets: BTreeMap<TopicPartition, CommittedOffset>,
+    ) -> GroupOffsets {
+        GroupOffsets {
+            group_id: group_id.into(),
+            committer: Committer::non_member(),
+            offsets,
+        }
+    }
+}
+
 /// The member id, instance id and generation sent in group requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Committer {

@@ -80,7 +80,7 @@ impl ProducerRecord {
     }
 
     /// Returns an upper bound on the record's encoded size.
-    pub(super) fn size_bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         /// Maximum encoded size of a record's length, delta and count fields.
         const FIELDS: usize = 36;
         let optional = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);

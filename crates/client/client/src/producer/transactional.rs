@@ -32,6 +32,8 @@ use crate::{
     metadata::TopicPartition,
 };
 
+const MARKERS_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// Settings of a [`TransactionalProducer`].
 #[derive(Clone, Debug)]
 pub struct TransactionConfig {
@@ -198,6 +200,18 @@ impl TransactionalProducer {
         }
         self.state = State::Ready;
         Ok(())
+    }
+
+    /// Waits for a few seconds at most, until `read_committed` consumers can see the outcome of the
+    /// last transaction. The coordinator confirms a commit before it has written the markers.
+    pub async fn wait_for_markers(&self) {
+        if let Err(error) = self
+            .session
+            .wait_for_markers(Instant::now() + MARKERS_WAIT_MAX)
+            .await
+        {
+            tracing::debug!(%error, "the transaction's markers may not be written yet");
+        }
     }
 
     /// Discards the unsent records and aborts the transaction.

@@ -9,8 +9,8 @@ use ottla_types::{ProducerEpoch, ProducerId};
 use ottla_wire::{
     ErrorCode, Request,
     messages::{
-        AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, GroupId,
-        InitProducerIdRequest, TransactionalId, TxnOffsetCommitRequest,
+        AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest,
+        EndTxnRequest, GroupId, InitProducerIdRequest, TransactionalId, TxnOffsetCommitRequest,
         add_partitions_to_txn_request::AddPartitionsToTxnTopic,
         txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic},
     },
@@ -179,6 +179,23 @@ impl Session {
             .with_member_id(text(&offsets.committer.member_id))
             .with_group_instance_id(offsets.committer.instance_id.as_deref().map(text))
             .with_topics(topics.collect())
+    }
+
+    pub(super) async fn wait_for_markers(&self, deadline: Instant) -> Result<(), GroupError> {
+        let request =
+            DescribeTransactionsRequest::default().with_transactional_ids(vec![self.id.clone()]);
+        let described = call(
+            &self.coordinator,
+            request,
+            deadline,
+            |response| match response.transaction_states.first() {
+                Some(row) if row.transaction_state.starts_with("Prepare") => {
+                    ErrorCode::ConcurrentTransactions
+                }
+                row => row.map_or(ErrorCode::None, |row| code(row.error_code)),
+            },
+        );
+        described.await.map(drop)
     }
 
     /// Commits or aborts, and adopts the producer id and epoch that EndTxn v5 returns.
