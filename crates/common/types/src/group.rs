@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Starts the id of each group that holds the place of a replay. The offsets of such a group do not
+/// expire, because the next run would then repeat every record.
+pub const REPLAY_GROUP_PREFIX: &str = "ottla-replay-";
+
 use crate::name::names;
 
 /// The protocol of a group. A group id has one type at a time.

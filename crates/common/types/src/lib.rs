@@ -40,7 +40,7 @@ pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use event::{EventClass, EventKind, Severity};
 pub use fencing::{ConfirmationRound, LogGeneration, StreamNumber, SubscriptionId};
 pub use flush::FlushMode;
-pub use group::{GroupState, GroupType};
+pub use group::{GroupState, GroupType, REPLAY_GROUP_PREFIX};
 pub use id::{BrokerId, ParseTopicIdError, PartitionId, PartitionIndex, ProducerId, TopicId};
 pub use level::{Level, Levels, UnsupportedLevel};
 pub use name::{Named, Reported, UnknownName};

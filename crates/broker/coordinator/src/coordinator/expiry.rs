@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{
-    CLOCK_TOLERANCE_MS, MonotonicMs, PartitionIndex, TopicId, WallClockMs, restart_grace_ms,
+    CLOCK_TOLERANCE_MS, MonotonicMs, PartitionIndex, REPLAY_GROUP_PREFIX, TopicId, WallClockMs,
+    restart_grace_ms,
 };
 
 use crate::{
@@ -21,7 +22,7 @@ use super::{Coordinator, Topics, admin::tombstone};
 
 /// Which of a group's offsets are eligible for expiry.
 enum ExpiryPolicy {
-    /// No offset may expire, because the members may still need any of them.
+    /// No offset may expire, because the members or a replay may still need any of them.
     Nothing,
     /// All offsets may expire. Their age counts from this time or their commit time, whichever is
     /// later. A wall-clock time of zero means unknown.
@@ -31,7 +32,10 @@ enum ExpiryPolicy {
 }
 
 impl ExpiryPolicy {
-    fn for_group(group: &Group) -> ExpiryPolicy {
+    fn for_group(group_id: &str, group: &Group) -> ExpiryPolicy {
+        if group_id.starts_with(REPLAY_GROUP_PREFIX) {
+            return ExpiryPolicy::Nothing;
+        }
         let group = match group.kind() {
             Kind::Classic(group) => group,
             Kind::Managed(group) if group.membership.members().is_empty() => {
@@ -129,7 +133,7 @@ impl Coordinator {
         if group.is_dead() {
             return;
         }
-        let policy = ExpiryPolicy::for_group(group);
+        let policy = ExpiryPolicy::for_group(group_id, group);
         let retention = self.rules.offsets_retention_ms;
         let due: Vec<(String, PartitionIndex)> = offsets_of(stored)
             .filter(|(topic, partition, offset)| {

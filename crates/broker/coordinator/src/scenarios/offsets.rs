@@ -192,6 +192,22 @@ fn topic_deletion_keeps_the_offsets_of_a_recreated_topic() {
 }
 
 #[test]
+fn the_place_of_a_replay_does_not_expire() {
+    let mut world = World::new();
+    let place = format!("{}t-1", ottla_types::REPLAY_GROUP_PREFIX);
+    for group_id in [&place, GROUP] {
+        let mut request = commit_request(None, "t", 1);
+        request.group_id = group_id.to_owned();
+        world.commit(&request);
+    }
+    world.advance(2 * world.rules.offsets_retention_ms);
+    world.coordinator.expire(world.now, &world.topics);
+    world.settle();
+    assert!(world.coordinator.committed().group(GROUP).is_none());
+    assert!(world.coordinator.committed().group(&place).is_some());
+}
+
+#[test]
 fn offsets_expire_when_the_group_was_empty_for_the_retention() {
     let mut world = World::new();
     let retention = world.rules.offsets_retention_ms;
