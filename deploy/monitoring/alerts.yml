@@ -197,7 +197,9 @@ groups:
           runbook: docs/operations/monitoring.md#ottlaconsumergroupstuck
 
       - alert: OttlaConsumerLag
-        expr: max by (kafka_cluster, consumergroup) (max_over_time(ottla_consumergroup_lag_seconds[1m])) > 300
+        expr: >-
+          max by (kafka_cluster, consumergroup)
+          (max_over_time(ottla_consumergroup_lag_seconds{consumergroup!~"ottla-(import|replay|resend)-.*"}[1m])) > 300
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -159,6 +159,17 @@ def test_a_group_resumes_from_its_committed_offsets(cli: Cli) -> None:
     equal(cli.run("consume", topic, *both, "--until-end").out, "", "nothing is left")
 
 
+def test_a_group_whose_offset_was_deleted_goes_on_at_the_log_start_and_says_so(cli: Cli) -> None:
+    topic, group = cli.topic("passed", 1), unique("passed")
+    lines = cli.fill(topic, 10)
+    cli.run("consume", topic, "--group", group, "--from-beginning", "-n", 2)
+    cli.run("topic delete-records", topic, "--before-offset", 5, "--yes")
+    done = cli.run("consume", topic, "--group", group, "--until-end")
+    equal(done.out.splitlines(), lines[5:], "the remaining records")
+    contains(done.err, ["missed 3 offsets (2 to 4)"], str(done))
+    equal(cli.run("consume", topic, "--group", group, "--until-end").all, "", "the next run")
+
+
 def test_consume_commands_in_one_group_share_the_partitions(cli: Cli) -> None:
     topic, group = cli.topic("share", 4), unique("share")
     members = [cli.start("consume", topic, "--group", group, "--from-beginning") for _ in range(2)]

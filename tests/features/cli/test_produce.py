@@ -33,6 +33,20 @@ def test_lines_of_standard_input_and_of_files_become_records(cli: Cli) -> None:
     equal(cli.lines(topic), ["a", "", "last without an end", "b", "c", "d"], "the topic")
 
 
+def test_lines_are_read_as_windows_saves_them(cli: Cli) -> None:
+    topic = cli.topic("windows", 1)
+    text = "ö:1\r\nb:NULL\r\n"
+    produce = ("produce", topic, "-K", ":", "--null", "NULL")
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        cli.run(*produce, stdin=text.encode(encoding))
+    cli.run(*produce, "--raw", stdin=text.encode("utf-8-sig"))
+    cli.run("produce", topic, "-i", "json", stdin='\r\n{"value":"a"}\r\n\r\n'.encode("utf-16"))
+    found = [(record["key"], record["value"]) for record in map(json.loads, cli.lines(topic, "-o", "json"))]
+    equal(found, 3 * [("ö", "1"), ("b", None)] + [("\ufeffö", "1\r"), ("b", "NULL\r"), (None, "a")], "records")
+    cut = cli.run(*produce, stdin=text.encode("utf-16")[:-3], code=1)
+    contains(cut.err, ["line 2 of standard input", "UTF-16"], str(cut))
+
+
 def test_the_produce_command_sets_keys_headers_and_partitions(cli: Cli) -> None:
     topic = cli.topic("keys")
     cli.run("produce", topic, "-K", ":", "-H", "source=test", "--null", "NULL", stdin="k1:v:1\nk2:NULL\n")

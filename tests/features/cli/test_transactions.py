@@ -23,7 +23,7 @@ def open_transaction(cli: Cli, topic: str, name: str) -> Iterator[subprocess.Pop
         try:
             producer.stdin.write(b"pending\n")
             producer.stdin.flush()
-            until("the uncommitted record", LIMIT_S, lambda: "pending" in cli.lines(topic))
+            until("the uncommitted record", LIMIT_S, lambda: "pending" in cli.lines(topic, "--read-uncommitted"))
             yield producer
         finally:
             producer.kill()
@@ -46,6 +46,21 @@ def test_produce_commits_all_lines_or_none(cli: Cli) -> None:
     contains(failed.err, ["nothing was committed"], "malformed input")
     lines = cli.fill(topic, 3000, "--transactional-id", name)
     assert committed_lines(cli, topic) == sorted(lines)
+
+
+def test_consume_prints_committed_records_and_says_what_an_open_transaction_hides(cli: Cli) -> None:
+    topic = cli.topic("hidden")
+    cli.run("produce", topic, "-p", 0, "--transactional-id", unique("done"), stdin="committed\n")
+    assert cli.lines(topic) == ["committed"]
+    with open_transaction(cli, topic, unique("open")) as producer:
+        for end in (["--until-end"], ["--idle-timeout", "3s"]):
+            done = cli.run("consume", topic, "--from-beginning", *end)
+            assert done.out == "committed\n"
+            contains(done.err, ["open transaction", f"{topic}-0 at offset 2"], str(done))
+        producer.send_signal(signal.SIGINT)
+        producer.wait(LIMIT_S)
+    assert committed_lines(cli, topic) == ["committed"]
+    assert cli.run("consume", topic, "--from-beginning", "--until-end").err == ""
 
 
 def test_sigint_aborts_the_transaction_of_the_produce_command(cli: Cli) -> None:

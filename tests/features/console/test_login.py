@@ -86,6 +86,17 @@ def test_a_console_session_ends_on_logout_or_when_its_password_changes(secured: 
     assert site.session.get(f"{site.url}topics", cookies=cookies).status_code == 401
 
 
+def test_a_resend_needs_the_permissions_of_a_replay(secured: Secured) -> None:
+    site = secured.user("resender", "read,write")
+    query = dict(cursor="0:0-1", destination="orders", q="no record has this")
+    assert site.get("topics/orders/resend", **query).status == 403
+    secured.admin.run("acl add resender read --group ottla- --prefixed")
+    assert site.get("topics/orders/resend", **query).status == 200
+    assert site.post("topics/orders/resend", **query, confirmed="true").status == 403
+    secured.admin.run("acl add resender write --transactional-id ottla- --prefixed")
+    assert site.post("topics/orders/resend", **query, confirmed="true").status == 200
+
+
 def test_acls_apply_to_console_users_and_their_changes_are_audited(secured: Secured) -> None:
     reader, writer = secured.user("reader", "read"), secured.user("writer", "write")
     assert len(search(reader, "orders", q="confidential")) == 3

@@ -10,6 +10,7 @@ from features.console import data
 from features.console.messages import download, fill, search, send, values
 from harness import topics
 from harness.clients.browser import Browser
+from harness.clients.librdkafka import read
 from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
@@ -164,14 +165,41 @@ def test_records_are_decoded_and_produced_with_their_registered_schemas(
 ) -> None:
     url = f"{shared_cluster.registry_url(2)}/subjects/{kind}-value/versions"
     schema_id = requests.post(url, json={"schemaType": kind, "schema": schema}, timeout=30).json()["id"]
-    fill(shared_cluster, kind, [dict(value=number.to_bytes(5) + payload) for number in (schema_id, 999)])
+    framed, unknown = (number.to_bytes(5) + payload for number in (schema_id, 999))
+    fill(shared_cluster, kind, [dict(value=framed), dict(value=unknown)])
     assert str(_BIG) in values(site.get(f"topics/{kind}/messages", field=f"id={_BIG}"))[0]
     assert "schema 999 is not registered" in site.get(f"topics/{kind}/messages").text
 
     rejected = site.get(f"topics/{kind}/produce").submit("Produce", value='{"id":"x"}')
     assert rejected.status == 400 and '{"id":"x"}' in rejected.texts("textarea")
     assert rejected.submit("Produce", value=f'{{"id":{_BIG}}}').status == 200
-    assert download(site, kind, value_as="hex")[0]["value"] == (schema_id.to_bytes(5) + payload).hex()
+    assert values(site.get(f"topics/{kind}/messages", value_as="hex"))[0].split() == ["hex", framed.hex()]
+    assert download(site, kind)[0]["value_schema"]["id"] == schema_id
+    assert "could not judge them: 1 " in site.get(f"topics/{kind}/messages", field="id=1").text
+
+
+@pytest.mark.quick
+def test_an_unedited_copy_and_a_download_give_the_same_records(shared_cluster: OttlaProcesses, site: Site) -> None:
+    url = f"{shared_cluster.registry_url(1)}/subjects/events-value/versions"
+    proto = 'syntax = "proto3"; message Paid { int64 order = 1; } message Refunded { int64 order = 1; }'
+    old, _ = (
+        requests.post(url, json={"schemaType": "PROTOBUF", "schema": text}, timeout=30).json()["id"].to_bytes(5)
+        for text in (proto, proto + " message Later {}")
+    )
+    headers = [("none", None), ("lines", b"a\r\nb"), ("raw", b"\xff"), ("plain", b"x")]
+    # A Refunded of the older schema, a Paid with an unknown field, and data without a schema.
+    payloads = [old + b"\x02\x02\x08\x07", old + b"\0\x08\x07\x18\x01", b"MSH|1\rPID|2\r", b"[1,\n2]", b"", None]
+    fill(shared_cluster, "events", [dict(key=value, value=value, headers=headers) for value in payloads])
+    fill(shared_cluster, "loaded", [])
+    lines = site.session.get(f"{site.url}topics/events/download?order=oldest", timeout=60).content
+    shared_cluster.cli.run("produce loaded -i json --schema-registry", shared_cluster.registry_url(1), stdin=lines)
+    for offset in range(len(payloads)):
+        assert site.get("topics/events/produce", cursor=f"0:{offset}-{offset + 1}").submit("Produce").status == 200
+    events, loaded = (
+        [(message.key(), message.value(), message.headers()) for message in read(shared_cluster.bootstrap, topic)]
+        for topic in ("events", "loaded")
+    )
+    assert loaded == [(value, value, headers) for value in payloads] and events == 2 * loaded
 
 
 def test_dead_letters_can_be_resent_to_their_original_partitions(shared_cluster: OttlaProcesses, site: Site) -> None:
@@ -185,12 +213,26 @@ def test_dead_letters_can_be_resent_to_their_original_partitions(shared_cluster:
 
     send(shared_cluster, "dead", [dict(key="k", value="after the preview", headers=connect)])
     assert "acknowledged 2 messages to work" in preview.submit("Send these messages").text
-    lines = download(site, "work")
-    found = [(line["partition"], line["value"], [header["name"] for header in line["headers"]]) for line in lines]
-    assert sorted(found) == [(1, None, []), (2, "ff0d", ["trace"])]
+    found = [(copy.partition(), copy.value(), copy.headers()) for copy in read(shared_cluster.bootstrap, "work")]
+    assert found == [(1, None, None), (2, b"\xff\r", [("trace", None)])]
+    assert "acknowledged No messages" in preview.submit("Send these messages").text
 
     fill(shared_cluster, "dlq.bare", [dict(headers={"__dlq.errors.topic": "work", "__dlq.errors.offset": "0"})])
     assert "only the position of its record" in site.get("topics/dlq.bare/resend").text
+
+
+@pytest.mark.quick
+def test_a_resend_and_a_replay_share_their_place(shared_cluster: OttlaProcesses, site: Site) -> None:
+    fill(shared_cluster, "shared", [dict(key="k", value="1"), dict(key="other", value="x")])
+    fill(shared_cluster, "sink", [])
+    replay = "topic replay shared --to sink --key k"
+    assert shared_cluster.cli.json(replay)["records"] == 1
+    send(shared_cluster, "shared", [dict(key="k", value="2")])
+    preview = site.get("topics/shared/resend", key="k", destination="sink")
+    assert "acknowledged 1 message to sink" in preview.submit("Send these messages").text
+    assert shared_cluster.cli.json(replay)["records"] == 0
+    assert search(site, "sink", order="oldest") == ["1", "2"]
+    assert "2 messages to sink" in preview.submit("Start from the beginning").text
 
 
 def test_a_large_resend_continues_where_it_stopped(shared_cluster: OttlaProcesses, site: Site) -> None:

@@ -60,7 +60,7 @@ def test_null_and_repeated_headers_are_kept(shared_cluster: OttlaProcesses, site
     assert search(site, "headers", header="none") == ["v"] and search(site, "headers", header="none=") == []
     site.get("topics/headers/resend", destination="headers").submit("Send these messages")
     copy, original = (line["headers"] for line in download(site, "headers"))
-    assert copy == original and [header["value"] for header in copy] == ["b", "a=1", None, "", "ff00"]
+    assert copy == original and [list(header.values())[1] for header in copy] == ["b", "a=1", None, "", "/wA="]
 
 
 def test_a_search_by_start_time_is_correct_with_unordered_timestamps(

@@ -90,6 +90,29 @@ def test_keys_values_and_tombstones_round_trip(cli: Cli, client: SchemaRegistryC
     assert "line 1 of standard input: value: legs[0].origin: expected string" in rejected.err
 
 
+def test_a_filter_decodes_what_it_needs_and_counts_what_it_cannot_judge(cli: Cli) -> None:
+    records.create(cli, "prices")
+    register(cli, "prices-value", record("Price", currency="string"))
+    cli.run("produce prices -K | --value-schema prices-value", stdin='a|{"currency":"EUR"}\nb|{"currency":"JPY"}')
+    records.write(cli, "prices", [b"\0zzzz", b"\0yyyy"])
+    search = ("consume prices --from-beginning -e --field currency=JPY -f %k",)
+    done = cli.run(*search)
+    assert done.out == "b" and "offset 2" in done.err and "left out 2 records" in done.err
+    assert "left out 4 records" in cli.run(*search, "--schema-registry", "http://127.0.0.1:1").err
+
+
+def test_decoded_json_lines_are_produced_with_their_own_schemas(cli: Cli) -> None:
+    for topic in ("versions", "versions-copy"):
+        records.create(cli, topic)
+    for version, kind in enumerate(("int", "long"), 1):
+        register(cli, "versions-value", f'["null", "{kind}"]')
+        cli.run(f"produce versions --value-schema versions-value@{version}", stdin="7\nnull")
+    cli.run("produce versions --null - -K :", stdin="tombstone:-\nplain:text")
+    cli.run("produce versions-copy -i json", stdin=records.consume(cli, "versions", "--decode", "-o", "json"))
+    assert len(set(records.read(cli, "versions"))) == 6
+    assert records.read(cli, "versions-copy") == records.read(cli, "versions")
+
+
 def test_consume_decodes_a_topic_with_several_schema_formats_and_plain_records(
     cli: Cli, client: SchemaRegistryClient
 ) -> None:

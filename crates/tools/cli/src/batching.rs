@@ -38,6 +38,18 @@ pub(crate) enum Compression {
     Zstd,
 }
 
+impl Compression {
+    pub(crate) const fn codec(self) -> Codec {
+        match self {
+            Compression::None => Codec::None,
+            Compression::Gzip => Codec::Gzip,
+            Compression::Snappy => Codec::Snappy,
+            Compression::Lz4 => Codec::Lz4,
+            Compression::Zstd => Codec::Zstd,
+        }
+    }
+}
+
 impl Batching {
     pub(crate) fn config(&self, client: ClientConfig) -> ProducerConfig {
         let acks = match self.acks {
@@ -46,13 +58,7 @@ impl Batching {
             AcksArgument::All => Acks::All,
         };
         let mut config = ProducerConfig::new(client).acks(acks);
-        config.compression = match self.compression {
-            Compression::None => Codec::None,
-            Compression::Gzip => Codec::Gzip,
-            Compression::Snappy => Codec::Snappy,
-            Compression::Lz4 => Codec::Lz4,
-            Compression::Zstd => Codec::Zstd,
-        };
+        config.compression = self.compression.codec();
         config.batch_bytes = self.batch_bytes;
         config
     }

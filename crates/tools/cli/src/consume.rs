@@ -1,43 +1,39 @@
 //! `ottla consume`: prints records, starting at a given position or at a group's committed offsets.
 
-pub(crate) mod decode;
-mod filter;
 mod format;
 mod last;
-mod progress;
-pub(crate) mod reader;
-mod stall;
 mod start;
 mod template;
 
 use std::{
+    collections::BTreeMap,
     io::{self, IsTerminal as _, Write as _},
     time::Duration,
 };
 
 use clap::{Args, ValueEnum};
-use ottla_client::{Consumer, ConsumerConfig, IsolationLevel, OffsetReset, Polled};
+use ottla_client::{Consumer, ConsumerConfig, IsolationLevel, OffsetSpec, Polled};
+use ottla_record_text::Part;
 use tokio::time::Instant;
 
 use self::{
-    decode::Decoder,
-    filter::{FilterArguments, Selector},
     format::RecordFormat,
     last::LastRecords,
-    reader::{Reader, failure},
-    stall::StallTimer,
     start::{Plan, expand_patterns, plan},
     template::Template,
 };
 use crate::{
     arguments::{Connection, EXIT_CODES, Format},
+    decode::Schemas,
     failure::{Exit, Failure, Outcome},
+    filter::{FilterArguments, Moment, Selector, Unjudged, borrowed},
     items::parse_partition,
+    reader::{Reader, failure, gaps::report_unstable, scan::Ranges, stall::StallTimer},
     registry::{Registry, RegistryUrls},
     session::{Session, client_config},
     signals::Signals,
     text::parse_separator,
-    time::{parse_duration, parse_timestamp_or_age},
+    time::parse_duration,
 };
 
 const EXAMPLES: &str = "\
@@ -56,7 +52,8 @@ Examples:
   ottla consume orders payments --group billing
       consume as a member of a group, and commit the printed records
 
-The exit code is also 0 after Ctrl-C or when the output pipe is closed.";
+Only committed records are printed. --until implies --until-end, and --from-beginning if no start \
+is given. The exit code is also 0 after Ctrl-C or when the output pipe is closed.";
 
 const POLL_RECORDS_MAX: usize = 500;
 
@@ -78,8 +75,8 @@ pub struct ConsumeArguments {
     #[arg(long, value_name = "OFFSET", group = "from", value_parser = clap::value_parser!(i64).range(0..))]
     offset: Option<i64>,
     /// Print records from this time on, given as a timestamp or as an age such as `2h`
-    #[arg(long, value_name = "TIME", group = "from", value_parser = parse_timestamp_or_age)]
-    since: Option<i64>,
+    #[arg(long, value_name = "TIME", group = "from")]
+    since: Option<Moment>,
     /// Start with the last N matching records of all partitions together, oldest first
     #[arg(long, value_name = "N", group = "from", value_parser = clap::value_parser!(u32).range(1..))]
     last: Option<u32>,
@@ -87,11 +84,12 @@ pub struct ConsumeArguments {
     #[arg(long, short = 'p', value_name = "N", value_delimiter = ',', value_parser = parse_partition)]
     partition: Vec<i32>,
     /// Join this consumer group, resume from its offsets and commit the printed records
+    // A group would also commit the records that a filter leaves out.
     #[arg(
         long,
         short = 'g',
         value_name = "GROUP",
-        conflicts_with_all = ["partition", "offset", "since", "last"]
+        conflicts_with_all = ["partition", "offset", "since", "last", "filters"]
     )]
     group: Option<String>,
     /// Do not commit offsets
@@ -106,9 +104,12 @@ pub struct ConsumeArguments {
     /// Exit when no record has arrived for this long
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     idle_timeout: Option<Duration>,
-    /// Skip aborted and open transactions (isolation.level=read_committed)
+    /// Skip aborted transactions, and wait for open ones (the default)
     #[arg(long)]
     read_committed: bool,
+    /// Also print the records of aborted and open transactions
+    #[arg(long, conflicts_with = "read_committed")]
+    read_uncommitted: bool,
     /// Read from replicas in this rack, if the brokers have a replica selector (client.rack)
     #[arg(long, value_name = "RACK")]
     rack: Option<String>,
@@ -148,8 +149,7 @@ enum Output {
     KeyValue,
     /// One JSON object per record, with all fields; readable by `produce --input json`
     Json,
-    /// Like json, but a key or value that is a JSON object or array is not quoted; its line breaks
-    /// become spaces, and the whitespace around it is dropped
+    /// Like json, but a key or value that is a JSON object or array is not quoted
     EmbeddedJson,
 }
 
@@ -167,11 +167,41 @@ impl ConsumeArguments {
     }
 
     const fn isolation(&self) -> IsolationLevel {
-        if self.read_committed {
-            IsolationLevel::ReadCommitted
-        } else {
+        if self.read_uncommitted {
             IsolationLevel::ReadUncommitted
+        } else {
+            IsolationLevel::ReadCommitted
         }
+    }
+
+    fn selector(&self) -> Outcome<Selector> {
+        let prints_key = self.output != Output::Value || self.format.is_some();
+        let (printed, policy): (&[Part], _) = match (self.decode, prints_key) {
+            (false, _) => (&[], Unjudged::Tolerate),
+            (true, false) => (&[Part::Value], Unjudged::Skip),
+            (true, true) => (&Part::BOTH, Unjudged::Skip),
+        };
+        let filter = self.filters.filter(self.since)?;
+        let schemas = if self.decode || Part::BOTH.into_iter().any(|part| filter.reads(part)) {
+            Schemas::of(Registry::new(&self.registry, &self.connection)?)
+        } else {
+            Schemas::File(BTreeMap::new())
+        };
+        Ok(Selector::new(filter, schemas, printed, policy))
+    }
+
+    fn reader(&self) -> Outcome<Reader> {
+        let mut config = ConsumerConfig::new(client_config(&self.connection)?);
+        config.group_id.clone_from(&self.group);
+        config.rack.clone_from(&self.rack);
+        config.isolation = self.isolation();
+        config.poll_records_max = POLL_RECORDS_MAX;
+        let start = if self.from_beginning {
+            OffsetSpec::Earliest
+        } else {
+            OffsetSpec::Latest
+        };
+        Reader::reporting_gaps(config, self.group.is_some() && !self.no_commit, start)
     }
 }
 
@@ -182,26 +212,17 @@ pub(crate) async fn run(mut arguments: ConsumeArguments) -> Outcome {
     }
     arguments.apply_until();
     let mut signals = Signals::new()?;
-    let registry = arguments
-        .decode
-        .then(|| Registry::new(&arguments.registry, &arguments.connection));
-    let selector = Selector {
-        filter: arguments.filters.filter(arguments.since)?,
-        decoder: registry.transpose()?.map(Decoder::new),
-        prints_key: arguments.output != Output::Value || arguments.format.is_some(),
-    };
+    let selector = arguments.selector()?;
     let session = Session::with_format(&arguments.connection, Format::Table).await?;
     arguments.topics = expand_patterns(&session, &arguments.topics).await?;
     let plan = plan(&session, &arguments).await?;
     session.admin.close().await;
-    let consumer = Consumer::new(consumer_config(&arguments)?)
-        .map_err(|error| Failure::usage(error.to_string()))?;
     let mut reading = ConsumeLoop {
         format: RecordFormat::new(&arguments),
         selector,
         remaining: arguments.max_messages,
         last_record: Instant::now(),
-        reader: Reader::new(consumer, arguments.group.is_some() && !arguments.no_commit),
+        reader: arguments.reader()?,
         plan,
         arguments,
     };
@@ -210,6 +231,7 @@ pub(crate) async fn run(mut arguments: ConsumeArguments) -> Outcome {
         () = signals.next() => Ok(()),
         read = reading.all() => read,
     };
+    reading.selector.report_unjudged();
     let ended = tokio::select! {
         ended = reading.reader.end() => ended,
         // Another signal aborts the final offset commit.
@@ -221,25 +243,6 @@ pub(crate) async fn run(mut arguments: ConsumeArguments) -> Outcome {
         Err(failure) if failure.exit == Exit::BrokenPipe => ended.and(Err(failure)),
         read => read.and(ended),
     }
-}
-
-fn consumer_config(arguments: &ConsumeArguments) -> Outcome<ConsumerConfig> {
-    let mut config = ConsumerConfig::new(client_config(&arguments.connection)?);
-    config.group_id.clone_from(&arguments.group);
-    config.rack.clone_from(&arguments.rack);
-    config.isolation = arguments.isolation();
-    // Commit manually, so that only printed records are committed.
-    config.auto_commit = None;
-    config.offset_reset = match (&arguments.group, arguments.from_beginning) {
-        (Some(_), false) => OffsetReset::Latest,
-        (Some(_), true) => OffsetReset::Earliest,
-        // An explicit `--offset` must exist. Other start offsets may be deleted by retention, and
-        // then reset to the earliest.
-        (None, _) if arguments.offset.is_some() => OffsetReset::None,
-        (None, _) => OffsetReset::Earliest,
-    };
-    config.poll_records_max = POLL_RECORDS_MAX;
-    Ok(config)
 }
 
 async fn begin(consumer: &mut Consumer, arguments: &ConsumeArguments, plan: &Plan) -> Outcome {
@@ -292,7 +295,28 @@ impl ConsumeLoop {
                 announces_wait = false;
             }
         }
+        if self.remaining != Some(0) {
+            report_unstable(&self.unstable(), "--read-uncommitted reads past it");
+        }
         Ok(())
+    }
+
+    /// Returns the offsets that open transactions hide from this command.
+    fn unstable(&self) -> Ranges {
+        let consumer = &self.reader.consumer;
+        let hidden = consumer.assignment().into_iter().filter_map(|partition| {
+            let offsets = if self.arguments.until_end {
+                self.plan.unstable.get(&partition)?.clone()
+            } else {
+                consumer.last_stable_offset(&partition)?..consumer.high_watermark(&partition)?
+            };
+            let position = consumer.position(&partition).unwrap_or(offsets.start);
+            let offsets = offsets.start.max(position)..offsets.end;
+            (!offsets.is_empty()).then_some((partition, offsets))
+        });
+        hidden
+            .filter(|_| !self.arguments.read_uncommitted)
+            .collect()
     }
 
     async fn print_last(&mut self, count: u32) -> Outcome {
@@ -334,6 +358,9 @@ impl ConsumeLoop {
         }
         // Offsets give only an upper bound, because of compaction and transaction markers.
         let advice = match older {
+            _ if !self.unstable().is_empty() => {
+                "; an open transaction hides some, see --read-uncommitted".to_owned()
+            }
             1 if self.plan.starts_at_end => "; 1 is older, see --from-beginning".to_owned(),
             2.. if self.plan.starts_at_end => {
                 format!("; up to {older} are older, see --from-beginning")
@@ -357,8 +384,13 @@ impl ConsumeLoop {
         let assigned = self.reader.consumer.assignment();
         let is_at_end = |partition| match self.plan.ends.get(partition) {
             Some(end) => {
-                let position = self.reader.consumer.position(partition);
-                *end == 0 || position.is_some_and(|position| position >= *end)
+                let consumer = &self.reader.consumer;
+                // A committed offset beyond the log's end is not valid, which only a fetch reveals.
+                let is_valid = |position| {
+                    position == *end || consumer.high_watermark(partition) >= Some(position)
+                };
+                let position = consumer.position(partition);
+                *end == 0 || position.is_some_and(|position| position >= *end && is_valid(position))
             }
             None => true, // The partition was created after the command started.
         };
@@ -374,12 +406,13 @@ impl ConsumeLoop {
         self.last_record = Instant::now();
         bytes.clear();
         let mut handled = 0;
-        for record in &polled.records {
+        for consumed in &polled.records {
             if self.remaining == Some(0) {
                 break;
             }
-            if let Some((record, decoded)) = self.selector.select(record).await? {
-                self.format.write(&record, decoded, bytes)?;
+            let record = borrowed(consumed);
+            if let Some(parts) = self.selector.select(&consumed.partition, &record).await? {
+                self.format.write(consumed, &record, &parts, bytes);
                 self.remaining = self.remaining.map(|remaining| remaining - 1);
             }
             handled += 1;

@@ -3,11 +3,10 @@
 pub(crate) mod deliveries;
 mod encode;
 pub(crate) mod input;
-mod progress;
 mod record;
 pub(crate) mod sink;
 
-use std::{path::PathBuf, time::Duration};
+use std::{io::IsTerminal as _, path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
 use ottla_client::{
@@ -18,8 +17,7 @@ use tokio::{sync::mpsc, time::Instant};
 use self::{
     deliveries::{DeliveryStats, InFlight},
     encode::Encoding,
-    input::{Line, Unit},
-    progress::Progress,
+    input::{Line, Mark, Unit},
     record::LineParser,
     sink::Sink,
 };
@@ -29,6 +27,7 @@ use crate::{
     failure::{Exit, Failure, Outcome},
     items::parse_pair,
     output::print_json,
+    progress::{Progress, Total},
     session::{Session, client_config},
     signals::Signals,
     text::{counted, parse_separator, show_bytes},
@@ -51,7 +50,8 @@ Examples:
 
 JSON input has one object per line: key, value (or key_base64, value_base64), headers, partition, \
 timestamp (milliseconds since 1970, or a date with a time). A string stands for its contents, \
-and other JSON is sent exactly as it is written. A null value is a tombstone.
+and other JSON is sent exactly as it is written. A null value is a tombstone. A value with \
+value_schema, as `consume --decode -o json` prints it, is encoded with that schema.
 
 Exit code 1 if any record was not acknowledged; 130 after an interrupt.";
 
@@ -96,6 +96,9 @@ pub struct ProduceArguments {
     /// Treat a key or value equal to this text as null
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
+    /// Keep a carriage return at the end of a line, and a byte-order mark, because they are data
+    #[arg(long)]
+    raw: bool,
     #[command(flatten)]
     encoding: Encoding,
     #[command(flatten)]
@@ -138,6 +141,15 @@ impl Input {
 }
 
 impl ProduceArguments {
+    fn mark(&self) -> Mark {
+        let is_text = self.input != Input::File || self.base64 || self.encoding.reads_json();
+        if is_text && !self.raw {
+            Mark::Encoding
+        } else {
+            Mark::Data
+        }
+    }
+
     fn delivery_timeout(&self) -> Duration {
         let lowered = Some(self.common.connection.timeout).filter(|timeout| timeout.as_secs() < 30);
         self.delivery_timeout
@@ -153,10 +165,11 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
         .encoding
         .load(&arguments.common.connection)
         .await?;
-    let parser = LineParser::new(&arguments, encoders)?;
+    let mut parser = LineParser::new(&arguments, encoders)?;
     let mut input = input::start(
         &arguments.files,
         arguments.input.unit(),
+        arguments.mark(),
         arguments.max_record_bytes,
     )?;
     let transaction = arguments
@@ -170,12 +183,14 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
     let mut signals = Signals::new()?;
     let began = Instant::now();
     let (accepted, mut deliveries) = mpsc::channel(IN_FLIGHT_MAX);
-    let progress = Progress::new(input.size_bytes, arguments.quiet);
+    let total = input.size_bytes.map_or(Total::UnknownBytes, Total::Bytes);
+    let is_typed = input.size_bytes.is_none() && std::io::stdin().is_terminal();
+    let progress = Progress::new(total, arguments.quiet || is_typed);
     let stats = DeliveryStats::default();
     let feeding = async {
         let mut feed = Feed {
             sink: &mut sink,
-            parser: &parser,
+            parser: &mut parser,
             accepted,
             stats: &stats,
             progress: &progress,
@@ -201,7 +216,7 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
     };
     let counting = deliveries::count(&mut deliveries, &stats);
     let (fed, ()) = tokio::join!(feeding, counting);
-    progress.end();
+    drop(progress);
     report(&arguments, &stats, began.elapsed())?;
     stats.outcome(fed)
 }
@@ -226,7 +241,7 @@ async fn check_topic(arguments: &ProduceArguments) -> Outcome {
 /// Converts input lines to records and sends them to the producer.
 struct Feed<'a> {
     sink: &'a mut Sink,
-    parser: &'a LineParser,
+    parser: &'a mut LineParser,
     accepted: mpsc::Sender<InFlight>,
     stats: &'a DeliveryStats,
     progress: &'a Progress,
@@ -239,7 +254,13 @@ impl Feed<'_> {
             for line in chunk.lines {
                 self.send_line(line).await?;
             }
-            self.progress.advance(chunk.bytes_read, self.stats);
+            self.progress.advance(chunk.bytes_read, || {
+                let records = counted(self.stats.delivered(), "record");
+                match self.stats.failed() {
+                    0 => records,
+                    failed => format!("{records}, {failed} failed"),
+                }
+            });
         }
         Ok(())
     }
@@ -248,7 +269,10 @@ impl Feed<'_> {
     /// malformed too.
     async fn send_line(&mut self, line: Line) -> Outcome {
         let location = line.location;
-        let record = self.parser.record(&line.bytes).map_err(|reason| {
+        if self.parser.skips(&line.bytes) {
+            return Ok(());
+        }
+        let record = self.parser.record(&line.bytes).await.map_err(|reason| {
             let failure = Failure::failed(format!("{location}: {reason}"));
             match self.sink {
                 Sink::Plain(_) => failure.hint("any records before it were delivered"),

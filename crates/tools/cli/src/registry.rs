@@ -45,7 +45,7 @@ pub(crate) struct SubjectVersion {
 }
 
 /// A schema as the registry sends and receives it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Definition {
     pub(crate) schema: String,
@@ -125,6 +125,19 @@ impl Registry {
         self.call("GET", path, "").await
     }
 
+    /// Turns "not found" into `None`.
+    pub(crate) async fn find<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        path: &str,
+        json: &str,
+    ) -> Outcome<Option<T>> {
+        match self.call(method, path, json).await {
+            Err(failure) if failure.exit == Exit::NotFound => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
     /// Sends a request to the first URL that responds. HTTP status 404 gives [`Exit::NotFound`].
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
@@ -193,16 +206,7 @@ impl Registry {
             if seen.len() > REFERENCES_MAX || !seen.insert(name.clone()) {
                 continue;
             }
-            // An unqualified subject is in the context of the schema that refers to it.
-            let subject = match referrer
-                .strip_prefix(":.")
-                .and_then(|rest| rest.split_once(':'))
-            {
-                Some((context, _)) if !subject.starts_with(":.") => {
-                    format!(":.{context}:{subject}")
-                }
-                _ => subject.clone(),
-            };
+            let subject = qualify(referrer, subject);
             let path = format!("{}/versions/{version}?deleted=true", subject_path(&subject));
             let referenced: Definition = self.get(&path).await?;
             Box::pin(self.fetch_references(&subject, &referenced, seen, fetched)).await?;
@@ -210,6 +214,21 @@ impl Registry {
         }
         Ok(())
     }
+}
+
+/// Returns the full name of a referenced subject. An unqualified subject is in the context of the
+/// schema that refers to it.
+pub(crate) fn qualify(referrer: &str, subject: &str) -> String {
+    match (split_context(referrer), split_context(subject)) {
+        ((context, _), ("", _)) => format!("{context}{subject}"),
+        _ => subject.to_owned(),
+    }
+}
+
+/// Splits a subject into its context, such as `:.test:`, which may be empty, and its name.
+pub(crate) fn split_context(subject: &str) -> (&str, &str) {
+    let end = subject.strip_prefix(":.").and_then(|rest| rest.find(':'));
+    subject.split_at(end.map_or(0, |end| end + 3))
 }
 
 fn rejection(status: u16, body: &str) -> Failure {

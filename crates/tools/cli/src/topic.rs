@@ -1,16 +1,21 @@
 //! `ottla topic` and the dispatch of its subcommands.
 
 mod alter;
+mod archive;
 mod create;
 mod describe;
 mod elect;
+mod export;
+mod import;
 mod list;
 mod offsets;
 mod partition;
 mod plan;
 mod reassign;
 mod records;
+mod replay;
 mod select;
+mod transfer;
 mod undelete;
 
 use clap::{Args, Subcommand};
@@ -20,6 +25,7 @@ pub(crate) use select::{
     compacted as compacted_topics, describe_partitions, matching as matching_topics,
     named as named_topics, partitions_of,
 };
+pub(crate) use transfer::{ends_of, query_offsets};
 
 use crate::{
     arguments::{Common, EXIT_CODES},
@@ -35,6 +41,9 @@ Examples:
   ottla topic list --under-replicated
   ottla topic describe-partition orders 0
   ottla topic alter orders --partitions 12
+  ottla topic export orders orders.jsonl
+  ottla topic import orders.jsonl
+  ottla topic replay orders-dlq
   ottla topic delete orders
   ottla topic undelete orders";
 
@@ -72,6 +81,12 @@ enum TopicCommand {
     DeleteRecords(records::DeleteRecordsArguments),
     /// Show earliest and latest offsets, or look up offsets by time
     Offsets(offsets::OffsetsArguments),
+    /// Write a topic's committed records, configs and schemas to one file
+    Export(Box<export::ExportArguments>),
+    /// Create a topic from the file of `topic export`
+    Import(Box<import::ImportArguments>),
+    /// Send records to another topic exactly once, by default dead letters to their origin
+    Replay(Box<replay::ReplayArguments>),
     /// Move partitions to other brokers
     #[command(subcommand, after_help = reassign::EXAMPLES)]
     Reassign(reassign::ReassignCommand),
@@ -81,6 +96,7 @@ enum TopicCommand {
 
 pub(crate) async fn run(arguments: TopicArguments) -> Outcome {
     let session = Session::open(&arguments.common).await?;
+    let connection = &arguments.common.connection;
     match arguments.command {
         TopicCommand::List(arguments) => list::run(&session, &arguments).await,
         TopicCommand::Describe(arguments) => describe::run(&session, &arguments).await,
@@ -92,6 +108,9 @@ pub(crate) async fn run(arguments: TopicArguments) -> Outcome {
         TopicCommand::DescribePartition(arguments) => partition::run(&session, &arguments).await,
         TopicCommand::DeleteRecords(arguments) => records::run(&session, &arguments).await,
         TopicCommand::Offsets(arguments) => offsets::run(&session, &arguments).await,
+        TopicCommand::Export(arguments) => export::run(&session, connection, &arguments).await,
+        TopicCommand::Import(arguments) => import::run(&session, connection, &arguments).await,
+        TopicCommand::Replay(arguments) => replay::run(&session, connection, &arguments).await,
         TopicCommand::Reassign(command) => reassign::run(&session, command).await,
         TopicCommand::ElectLeaders(arguments) => elect::run(&session, &arguments).await,
     }

@@ -11,6 +11,7 @@
   const unread = () => Number(byId("position").dataset.unread);
   let running;
   let skipped = 0;
+  let unjudged = Number(byId("unjudged").dataset.count);
 
   /** Requests the next step and adds its rows to the page. */
   const step = async (signal) => {
@@ -22,6 +23,9 @@
     for (const id of ["position", "problem", "none"]) {
       if (!byId(id).isEqualNode(page.getElementById(id))) byId(id).replaceWith(page.getElementById(id));
     }
+    unjudged += Number(page.getElementById("unjudged").dataset.count);
+    byId("unjudged").hidden = !unjudged;
+    byId("unjudged").querySelector("b").textContent = unjudged.toLocaleString("en");
     if (!live) return;
     [...rows.children].slice(LIVE_ROWS_MAX).forEach((row) => row.remove());
     skipped += unread();

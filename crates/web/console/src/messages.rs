@@ -5,9 +5,9 @@
 
 mod browse;
 mod cursor;
-mod dead_letter;
 mod decode;
 mod download;
+mod draft;
 mod filter;
 mod merge;
 mod produce;

@@ -3,11 +3,11 @@
 //! Text that looks like another query language is an error, because searching for it literally
 //! would find nothing and not say why. In double quotes, any name or value is taken literally.
 
-use std::{cmp::Ordering, collections::BTreeMap};
+use std::{cmp::Ordering, collections::BTreeMap, fmt};
 
 use memchr::memmem::Finder;
 use ottla_records::Record;
-use serde_json::value::RawValue;
+use serde_json::{Value, value::RawValue};
 
 use crate::number::Number;
 
@@ -52,6 +52,14 @@ pub struct Condition {
     /// The name of a header, or the path of a field with dots between its parts.
     name: String,
     test: Test,
+    /// The operator and the value, without the spaces around them.
+    rest: String,
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", Value::from(&*self.name), self.rest)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -100,7 +108,8 @@ impl Condition {
             ">=" => compare(Ordering::is_ge)?,
             _ => return Err(SyntaxError::UnknownOperator),
         };
-        Ok(Condition { name, test })
+        let rest = operator.replace("==", "=") + value;
+        Ok(Condition { name, test, rest })
     }
 
     pub(crate) fn matches_header(&self, record: &Record<'_>) -> bool {

@@ -13,4 +13,4 @@ mod number;
 
 pub use condition::{CONDITION_SYNTAX, Condition, SyntaxError};
 pub use escapes::readable_json;
-pub use filter::{Decode, Filter, Text, Undecoded};
+pub use filter::{Filter, Searchable, Text, Verdict};

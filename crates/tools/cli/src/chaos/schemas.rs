@@ -7,11 +7,13 @@ use bytes::Bytes;
 use futures::{FutureExt, future::LocalBoxFuture};
 use ottla_chaos::{ChaosError, Schemas};
 use ottla_client::ConsumerRecord;
+use ottla_record_text::Part;
 use ottla_schema::Schema;
 
 use crate::{
-    consume::decode::Decoder,
+    decode::{self, Framed},
     failure::{Exit, Outcome},
+    filter::borrowed,
     registry::{Registered, Registry, SubjectVersion},
 };
 
@@ -19,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Converter {
     registry: Registry,
-    decoder: Decoder,
+    schemas: decode::Schemas,
     /// The latest value schema of each topic and its id, looked up once, for the topic's first
     /// record. `None` if the topic has no subject.
     latest: BTreeMap<String, Option<(i32, Schema)>>,
@@ -28,12 +30,40 @@ struct Converter {
 pub(super) fn connect(urls: &str) -> Box<dyn Schemas> {
     Box::new(Converter {
         registry: Registry::at(urls, TIMEOUT),
-        decoder: Decoder::new(Registry::at(urls, TIMEOUT)),
+        schemas: decode::Schemas::of(Registry::at(urls, TIMEOUT)),
         latest: BTreeMap::new(),
     })
 }
 
 impl Converter {
+    /// Replaces each key or value that has a known schema by its JSON.
+    async fn decoded(&mut self, stored: ConsumerRecord) -> Outcome<ConsumerRecord> {
+        let mut decoded = stored.clone();
+        let record = borrowed(&stored);
+        for (part, field) in [
+            (Part::Key, &mut decoded.key),
+            (Part::Value, &mut decoded.value),
+        ] {
+            let Some(frame) = part.frame(&record) else {
+                continue;
+            };
+            let schema = self
+                .schemas
+                .find(&stored.partition.topic, part, frame.id)
+                .await?;
+            match Framed::new(frame, Ok(schema)).decoded() {
+                Ok((_, json)) => *field = Some(json.to_owned().into()),
+                Err(reason) => super::progress(&format!(
+                    "{} offset {}: {} not decoded: {reason}",
+                    stored.partition,
+                    stored.offset,
+                    part.name()
+                )),
+            }
+        }
+        Ok(decoded)
+    }
+
     async fn look_up(&self, topic: &str) -> Outcome<Option<(i32, Schema)>> {
         let subject = SubjectVersion {
             subject: format!("{topic}-value"),
@@ -57,7 +87,7 @@ impl Schemas for Converter {
         &mut self,
         record: ConsumerRecord,
     ) -> LocalBoxFuture<'_, Result<ConsumerRecord, ChaosError>> {
-        async move { Ok(self.decoder.decode(&record, true).await.map_err(failed)?.0) }.boxed_local()
+        async move { self.decoded(record).await.map_err(failed) }.boxed_local()
     }
 
     fn encode<'a>(

@@ -1,17 +1,21 @@
 //! Formats consumed records for output.
+//!
+//! A pipe gets a record's exact bytes. A terminal gets control characters as escapes.
 
-use std::io::Write as _;
-
-use bytes::Bytes;
-use ottla_client::ConsumerRecord;
-use serde::Serialize;
-use serde_json::value::RawValue;
-
-use super::{ConsumeArguments, Output, decode::Decoded, template::Template};
-use crate::{
-    failure::{Failure, Outcome},
-    text::to_base64,
+use std::{
+    cell::Cell,
+    io::{self, IsTerminal as _},
 };
+
+use ottla_client::ConsumerRecord;
+use ottla_record_text::{Form, Line, Part};
+use ottla_records::Record;
+
+use super::{
+    ConsumeArguments, Output,
+    template::{Piece, Template},
+};
+use crate::{filter::Selected, terminal, text::to_base64};
 
 #[derive(Debug)]
 pub(super) struct RecordFormat {
@@ -21,48 +25,14 @@ pub(super) struct RecordFormat {
     record_separator: String,
     null: String,
     is_base64: bool,
-}
-
-/// A record in the JSON format that `produce --input json` also reads.
-#[derive(Serialize)]
-struct JsonRecord<'a> {
-    topic: &'a str,
-    partition: i32,
-    offset: i64,
-    timestamp: i64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    leader_epoch: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<Field<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_base64: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<Field<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    headers: Vec<JsonHeader<'a>>,
-}
-
-#[derive(Serialize)]
-struct JsonHeader<'a> {
-    key: std::borrow::Cow<'a, str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<Field<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Field<'a> {
-    Null,
-    Text(&'a str),
-    Json(Box<RawValue>),
+    is_terminal: bool,
+    /// Whether the next value with a schema id is a reason to mention `--decode`.
+    suggests_decoding: Cell<bool>,
 }
 
 impl RecordFormat {
     pub(super) fn new(arguments: &ConsumeArguments) -> RecordFormat {
+        let is_terminal = io::stdout().is_terminal();
         RecordFormat {
             output: arguments.output,
             template: arguments.format.clone(),
@@ -74,107 +44,92 @@ impl RecordFormat {
             record_separator: arguments.record_separator.clone(),
             null: arguments.null.clone(),
             is_base64: arguments.base64,
+            is_terminal,
+            suggests_decoding: Cell::new(is_terminal && !arguments.decode && !arguments.base64),
         }
     }
 
+    /// Appends a record to `out`. `record` borrows from `consumed`.
     pub(super) fn write(
         &self,
-        record: &ConsumerRecord,
-        decoded: Decoded,
+        consumed: &ConsumerRecord,
+        record: &Record<'_>,
+        selected: &Selected<'_>,
         out: &mut Vec<u8>,
-    ) -> Outcome {
-        if let Some(template) = &self.template {
-            template.write(record, &|field, out| self.field(field, out), out);
-            return Ok(());
+    ) {
+        if self.suggests_decoding.get() && Part::Value.frame(record).is_some() {
+            self.suggests_decoding.set(false);
+            eprintln!("ottla: these values seem to have a schema: --decode prints them as JSON");
         }
+        let decoded = |part: Part| selected[part as usize].as_ref()?.decoded().ok();
+        let [key, value] = Part::BOTH.map(|part| match decoded(part) {
+            Some((_, json)) => Some(json.as_bytes()),
+            None => part.of(record),
+        });
+        if let Some(template) = &self.template {
+            let piece = |piece: Piece<'_>, out: &mut Vec<u8>| match piece {
+                Piece::Data(data) => self.field(data, out),
+                Piece::Name(name) => self.text(name, out),
+            };
+            return template.write(consumed, key, value, &piece, out);
+        }
+        let form = |part| match decoded(part) {
+            Some((schema, json)) => Form::Decoded(schema, json),
+            None if self.is_base64 => Form::Base64,
+            None if self.output == Output::EmbeddedJson => Form::Embedded,
+            None => Form::Text,
+        };
         match self.output {
-            Output::Value => self.field(record.value.as_ref(), out),
+            Output::Value => self.field(value, out),
             Output::KeyValue => {
-                self.field(record.key.as_ref(), out);
+                self.field(key, out);
                 out.extend_from_slice(self.key_separator.as_bytes());
-                self.field(record.value.as_ref(), out);
+                self.field(value, out);
             }
-            Output::Json | Output::EmbeddedJson => self.json(record, decoded, out)?,
+            Output::Json | Output::EmbeddedJson => {
+                let line = Line {
+                    topic: Some(&consumed.partition.topic),
+                    partition: consumed.partition.partition,
+                    leader_epoch: consumed.leader_epoch,
+                    record,
+                    key: form(Part::Key),
+                    value: form(Part::Value),
+                };
+                let start = out.len();
+                line.write(out);
+                if self.is_terminal {
+                    let json = out.split_off(start);
+                    out.extend_from_slice(&terminal::escape_json(&json));
+                }
+            }
         }
         out.extend_from_slice(self.record_separator.as_bytes());
-        Ok(())
     }
 
-    fn field(&self, field: Option<&Bytes>, out: &mut Vec<u8>) {
+    fn field(&self, field: Option<&[u8]>, out: &mut Vec<u8>) {
         match field {
             None => out.extend_from_slice(self.null.as_bytes()),
             Some(bytes) if self.is_base64 => out.extend_from_slice(to_base64(bytes).as_bytes()),
-            Some(bytes) => out.extend_from_slice(bytes),
+            Some(bytes) => self.text(bytes, out),
         }
     }
 
-    fn json(&self, record: &ConsumerRecord, decoded: Decoded, out: &mut Vec<u8>) -> Outcome {
-        let (key, key_base64) = self.key_or_value(record.key.as_ref(), decoded.key);
-        let (value, value_base64) = self.key_or_value(record.value.as_ref(), decoded.value);
-        let headers = record.headers.iter().map(|(key, value)| {
-            let (value, value_base64) = self.text_or_base64(value.as_ref());
-            JsonHeader {
-                key: String::from_utf8_lossy(key),
-                value,
-                value_base64,
-            }
-        });
-        let record = JsonRecord {
-            topic: &record.partition.topic,
-            partition: record.partition.partition,
-            offset: record.offset,
-            timestamp: record.timestamp,
-            leader_epoch: record.leader_epoch,
-            key,
-            key_base64,
-            value,
-            value_base64,
-            headers: headers.collect(),
-        };
-        serde_json::to_writer(out.by_ref(), &record)
-            .map_err(|error| Failure::failed(format!("write JSON: {error}")))
-    }
-
-    /// Like [`RecordFormat::text_or_base64`], but embeds the field if it is to be shown as JSON.
-    fn key_or_value<'a>(
-        &self,
-        field: Option<&'a Bytes>,
-        is_decoded: bool,
-    ) -> (Option<Field<'a>>, Option<String>) {
-        let embeds = self.output == Output::EmbeddedJson && !self.is_base64;
-        // An embedded string or null could not be told from text or from a null field.
-        let is_nested = |bytes: &[u8]| matches!(bytes.trim_ascii_start(), [b'{' | b'[', ..]);
-        let json = field.filter(|bytes| is_decoded || (embeds && is_nested(bytes)));
-        match json.and_then(|bytes| json_on_one_line(bytes)) {
-            Some(json) => (Some(Field::Json(json)), None),
-            None => self.text_or_base64(field),
+    fn text(&self, bytes: &[u8], out: &mut Vec<u8>) {
+        if self.is_terminal {
+            out.extend_from_slice(&terminal::escape(bytes));
+        } else {
+            out.extend_from_slice(bytes);
         }
     }
-
-    /// Returns `(text, base64)` with exactly one set: base64 if it was requested or the field is
-    /// not valid UTF-8.
-    fn text_or_base64<'a>(&self, field: Option<&'a Bytes>) -> (Option<Field<'a>>, Option<String>) {
-        let Some(bytes) = field else {
-            return (Some(Field::Null), None);
-        };
-        match std::str::from_utf8(bytes) {
-            Ok(text) if !self.is_base64 => (Some(Field::Text(text)), None),
-            _ => (None, Some(to_base64(bytes))),
-        }
-    }
-}
-
-/// Returns `None` unless `bytes` is valid JSON, which has line breaks only between tokens.
-fn json_on_one_line(bytes: &[u8]) -> Option<Box<RawValue>> {
-    let json: &RawValue = serde_json::from_slice(bytes).ok()?;
-    RawValue::from_string(json.get().replace(['\r', '\n'], " ")).ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use ottla_client::TopicPartition;
 
     use super::*;
+    use crate::filter::borrowed;
 
     fn record(key: Option<&'static [u8]>, value: Option<&'static [u8]>) -> ConsumerRecord {
         ConsumerRecord {
@@ -197,12 +152,14 @@ mod tests {
             record_separator: "\n".to_owned(),
             null: "NULL".to_owned(),
             is_base64: false,
+            is_terminal: false,
+            suggests_decoding: Cell::new(false),
         }
     }
 
     fn text(format: &RecordFormat, record: &ConsumerRecord) -> String {
         let mut out = Vec::new();
-        format.write(record, Decoded::default(), &mut out).unwrap();
+        format.write(record, &borrowed(record), &[None, None], &mut out);
         String::from_utf8(out).unwrap()
     }
 
@@ -240,38 +197,24 @@ mod tests {
     }
 
     #[test]
-    fn only_valid_objects_and_arrays_are_embedded_and_numbers_keep_their_digits() {
-        for (value, expected) in [
-            ("{\"z\":10.10,\n\"a\":1E400}\n", r#"{"z":10.10, "a":1E400}"#),
-            ("[\"a\nb\"]", r#""[\"a\nb\"]""#),
-            ("null", r#""null""#),
-            ("17", r#""17""#),
+    fn only_a_pipe_gets_a_record_s_control_characters() {
+        let marked = "a\u{1b}b\u{9b}c".as_bytes();
+        let mut record = record(Some(marked), Some(marked));
+        record.headers = vec![(marked.into(), Some(marked.into()))];
+        for (output, template) in [
+            (Output::KeyValue, None),
+            (Output::Json, None),
+            (Output::Value, Some("%k %s %h")),
         ] {
-            let record = record(None, Some(value.as_bytes()));
-            let line = text(&format(Output::EmbeddedJson), &record);
-            assert!(
-                line.ends_with(&format!("\"value\":{expected}}}\n")),
-                "{line}"
-            );
+            for is_terminal in [false, true] {
+                let format = RecordFormat {
+                    template: template.map(|text| text.parse().unwrap()),
+                    is_terminal,
+                    ..format(output)
+                };
+                let text = text(&format, &record);
+                assert_eq!(text.contains(['\u{1b}', '\u{9b}']), !is_terminal, "{text}");
+            }
         }
-    }
-
-    #[test]
-    fn json_distinguishes_null_text_and_binary() {
-        let json = format(Output::Json);
-        assert_eq!(
-            text(&json, &record(None, Some(b"\xff"))),
-            "{\"topic\":\"t\",\"partition\":3,\"offset\":7,\"timestamp\":1000,\"key\":null,\
-             \"value_base64\":\"/w==\"}\n"
-        );
-        let mut with_headers = record(Some(b"k"), Some(b"a\nb"));
-        with_headers.headers = vec![
-            (Bytes::from_static(b"h"), Some(Bytes::from_static(b"x"))),
-            (Bytes::from_static(b"n"), None),
-        ];
-        assert!(text(&json, &with_headers).contains(
-            "\"key\":\"k\",\"value\":\"a\\nb\",\
-             \"headers\":[{\"key\":\"h\",\"value\":\"x\"},{\"key\":\"n\",\"value\":null}]"
-        ));
     }
 }

@@ -10,14 +10,11 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use ottla_client::{ConsumerRecord, TopicPartition};
 
-use super::{
-    filter::Selector,
-    format::RecordFormat,
-    reader::{Reader, failure},
-    stall::StallTimer,
-};
+use super::format::RecordFormat;
 use crate::{
     failure::{Failure, Outcome},
+    filter::{Selector, borrowed},
+    reader::{Reader, scan::Scan},
     text::show_bytes,
 };
 
@@ -66,39 +63,24 @@ impl LastRecords<'_> {
         windows: &mut BTreeMap<TopicPartition, Window>,
         newest: &mut Newest,
     ) -> Outcome {
-        let consumer = &mut self.reader.consumer;
-        consumer.assign(windows.keys().cloned()).await;
-        for (partition, window) in &*windows {
-            let start = window.offsets.start;
-            consumer.seek(partition, start).map_err(failure)?;
-        }
-        let mut stall = StallTimer::start(self.timeout);
-        loop {
-            for record in self.reader.poll().await?.records {
-                let window = windows.get_mut(&record.partition);
-                if let Some(rank) = window.and_then(|window| window.rank(&record))
+        let ranges = windows.iter();
+        let ranges = ranges.map(|(partition, window)| (partition.clone(), window.offsets.clone()));
+        let mut scan = Scan::start(self.reader, ranges.collect(), self.timeout).await?;
+        while let Some(records) = scan.next().await? {
+            for consumed in &records {
+                let record = borrowed(consumed);
+                let window = windows.get_mut(&consumed.partition);
+                if let Some(rank) = window.and_then(|window| window.rank(consumed))
                     && newest.accepts(&rank)
-                    && let Some((record, decoded)) = self.selector.select(&record).await?
+                    && let Some(parts) = self.selector.select(&consumed.partition, &record).await?
                 {
                     let mut output = Vec::new();
-                    self.format.write(&record, decoded, &mut output)?;
+                    self.format.write(consumed, &record, &parts, &mut output);
                     newest.insert(rank, output)?;
                 }
             }
-            let consumer = &mut self.reader.consumer;
-            let mut is_complete = true;
-            for (partition, window) in &*windows {
-                if consumer.position(partition) >= Some(window.offsets.end) {
-                    consumer.pause(partition).map_err(failure)?;
-                } else {
-                    is_complete = false;
-                }
-            }
-            if is_complete {
-                return Ok(());
-            }
-            stall.check(consumer)?;
         }
+        Ok(())
     }
 }
 

@@ -10,7 +10,7 @@ use crate::{
     items::{TopicSlice, or_dash},
     pattern::Pattern,
     session::Session,
-    topic::{matching_topics, offsets_of, partitions_of},
+    topic::{ends_of, matching_topics, offsets_of, partitions_of, query_offsets},
 };
 
 /// Start and end offsets of the partitions to consume.
@@ -20,6 +20,8 @@ pub(super) struct Plan {
     pub(super) begin: BTreeMap<TopicPartition, i64>,
     /// End offsets at startup; empty without `--until-end`.
     pub(super) ends: BTreeMap<TopicPartition, i64>,
+    /// The offsets after `ends` that open transactions hid at startup.
+    pub(super) unstable: BTreeMap<TopicPartition, Range<i64>>,
     /// The offsets in which `--last` searches; empty without it.
     pub(super) logs: BTreeMap<TopicPartition, Range<i64>>,
     /// Whether neither an option nor a committed offset gives a start.
@@ -57,10 +59,10 @@ pub(super) async fn plan(session: &Session, arguments: &ConsumeArguments) -> Out
         .collect();
     let partitions = partitions_of(session, &slices).await?;
     let isolation = arguments.isolation();
-    let ends = if arguments.until_end {
-        query_offsets(session, &partitions, OffsetSpec::Latest, isolation).await?
+    let (ends, unstable) = if arguments.until_end {
+        ends_of(session, &partitions, isolation).await?
     } else {
-        BTreeMap::new()
+        Default::default()
     };
     let mut starts_at_end = !arguments.has_start();
     let begin = match &arguments.group {
@@ -86,6 +88,7 @@ pub(super) async fn plan(session: &Session, arguments: &ConsumeArguments) -> Out
     Ok(Plan {
         begin,
         ends,
+        unstable,
         logs,
         starts_at_end,
     })
@@ -98,14 +101,14 @@ async fn begin(
 ) -> Outcome<BTreeMap<TopicPartition, i64>> {
     let isolation = arguments.isolation();
     if let Some(offset) = arguments.offset {
-        return fixed_offset(session, partitions, offset, isolation).await;
+        return fixed_offset(session, partitions, offset).await;
     }
     if arguments.from_beginning {
         return query_offsets(session, partitions, OffsetSpec::Earliest, isolation).await;
     }
     let mut begin = query_offsets(session, partitions, OffsetSpec::Latest, isolation).await?;
-    if let Some(timestamp) = arguments.since {
-        let spec = OffsetSpec::Timestamp(timestamp);
+    if let Some(since) = arguments.since {
+        let spec = OffsetSpec::Timestamp(since.millis);
         let found = offsets_of(session, partitions, spec, isolation).await?;
         for (partition, found) in found {
             // If no record is at or after the timestamp, start at the log end.
@@ -122,8 +125,9 @@ async fn fixed_offset(
     session: &Session,
     partitions: &[TopicPartition],
     offset: i64,
-    isolation: IsolationLevel,
 ) -> Outcome<BTreeMap<TopicPartition, i64>> {
+    // An offset behind an open transaction exists, although it cannot be read yet.
+    let isolation = IsolationLevel::ReadUncommitted;
     let first = query_offsets(session, partitions, OffsetSpec::Earliest, isolation).await?;
     let end = query_offsets(session, partitions, OffsetSpec::Latest, isolation).await?;
     for partition in partitions {
@@ -142,17 +146,4 @@ async fn fixed_offset(
         }
     }
     Ok(partitions.iter().map(|p| (p.clone(), offset)).collect())
-}
-
-async fn query_offsets(
-    session: &Session,
-    partitions: &[TopicPartition],
-    spec: OffsetSpec,
-    isolation: IsolationLevel,
-) -> Outcome<BTreeMap<TopicPartition, i64>> {
-    let found = offsets_of(session, partitions, spec, isolation).await?;
-    let known = found.into_iter();
-    Ok(known
-        .filter_map(|(partition, found)| Some((partition, found.offset?)))
-        .collect())
 }

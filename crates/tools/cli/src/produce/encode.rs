@@ -2,10 +2,13 @@
 
 use bytes::Bytes;
 use clap::Args;
+use ottla_client::ProducerRecord;
+use ottla_record_text::{Field, Part};
 use ottla_schema::Schema;
 
 use crate::{
     arguments::Connection,
+    decode::Schemas,
     failure::Outcome,
     registry::{Registered, Registry, RegistryUrls, SubjectVersion},
 };
@@ -28,13 +31,13 @@ pub(super) struct Encoding {
     registry: RegistryUrls,
 }
 
-#[derive(Debug, Default)]
 pub(super) struct Encoders {
-    pub(super) key: Option<Encoder>,
-    pub(super) value: Option<Encoder>,
+    /// The schemas that the options name for keys and values.
+    pub(super) chosen: [Option<Encoder>; 2],
+    /// The schemas that lines of JSON input name, or why the registry cannot be used.
+    pub(super) named: Outcome<Schemas>,
 }
 
-#[derive(Debug)]
 pub(super) struct Encoder {
     id: i32,
     schema: Schema,
@@ -42,6 +45,10 @@ pub(super) struct Encoder {
 }
 
 impl Encoding {
+    pub(super) const fn reads_json(&self) -> bool {
+        self.value_schema.is_some()
+    }
+
     /// Fetches the schemas of `--key-schema` and `--value-schema`. Without these options, the
     /// registry is not contacted.
     pub(super) async fn load(&self, connection: &Connection) -> Outcome<Encoders> {
@@ -60,33 +67,60 @@ impl Encoding {
                 }))
             };
         Ok(Encoders {
-            key: load(&self.key_schema, &self.key_message).await?,
-            value: load(&self.value_schema, &self.value_message).await?,
+            chosen: [
+                load(&self.key_schema, &self.key_message).await?,
+                load(&self.value_schema, &self.value_message).await?,
+            ],
+            named: Registry::new(&self.registry, connection).map(Schemas::of),
         })
     }
 }
 
 impl Encoders {
-    /// Encodes a JSON key and value with their schemas. A null key or value stays null.
-    pub(super) fn apply(
-        &self,
-        key: &mut Option<Bytes>,
-        value: &mut Option<Bytes>,
-    ) -> Result<(), String> {
-        for (name, encoder, field) in [("key", &self.key, key), ("value", &self.value, value)] {
-            if let (
-                Some(Encoder {
-                    id,
-                    schema,
-                    message,
-                }),
-                Some(field),
-            ) = (encoder, field)
-            {
-                let json = str::from_utf8(field).map_err(|error| format!("{name}: {error}"))?;
-                let encoded = schema.encode(*id, json, message.as_deref());
-                *field = encoded.map_err(|error| format!("{name}: {error}"))?.into();
-            }
+    /// Returns the bytes of a key or value of JSON input. If an option names its schema, that is
+    /// its JSON, for [`Encoders::apply`]. `record` has the line's headers.
+    pub(super) async fn field(
+        &mut self,
+        field: Field<'_>,
+        part: Part,
+        record: &ProducerRecord,
+    ) -> Result<Option<Bytes>, String> {
+        if self.chosen[part as usize].is_some() {
+            return Ok(field.into_json());
+        }
+        let Some(id) = field.schema_id() else {
+            return field.into_bytes().map_err(|error| error.to_string());
+        };
+        let name = part.name();
+        let schemas = self.named.as_mut().map_err(|failure| failure.to_string())?;
+        let found = schemas.find(&record.topic, part, id).await;
+        let schema = found
+            .map_err(|failure| failure.to_string())?
+            .ok_or_else(|| {
+                format!(
+                    "{name}: schema {id} is not registered; --{name}-schema chooses another one"
+                )
+            })?;
+        let encoded = field.encode(&schema, part, &record.headers);
+        encoded.map_err(|error| format!("{name}: {error}"))
+    }
+
+    /// Encodes a JSON key and value with the schemas of the options. A null stays null.
+    pub(super) fn apply(&self, record: &mut ProducerRecord) -> Result<(), String> {
+        for (part, field) in [
+            (Part::Key, &mut record.key),
+            (Part::Value, &mut record.value),
+        ] {
+            let (Some(encoder), Some(field)) = (&self.chosen[part as usize], field) else {
+                continue;
+            };
+            let name = part.name();
+            let json = str::from_utf8(field).map_err(|error| format!("{name}: {error}"))?;
+            let message = encoder.message.as_deref();
+            let encoded = encoder.schema.encode(encoder.id, json, message);
+            *field = encoded.map_err(|error| format!("{name}: {error}"))?.into();
+            // A deserializer would prefer this header, which names the old schema.
+            record.headers.retain(|(key, _)| key != part.id_header());
         }
         Ok(())
     }

@@ -31,6 +31,14 @@ pub(crate) enum Unit {
     File,
 }
 
+/// What a byte-order mark at the start of an input means.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Mark {
+    /// It names the encoding of a text. Input without one passes unchanged, text or not.
+    Encoding,
+    Data,
+}
+
 /// The input of one record: a line without its newline, or a whole file.
 pub(crate) struct Line {
     pub(crate) location: String,
@@ -57,7 +65,12 @@ struct Source {
 }
 
 /// Opens all inputs and starts the reader thread. A missing file fails before any record is sent.
-pub(crate) fn start(files: &[PathBuf], unit: Unit, record_bytes_max: usize) -> Outcome<Input> {
+pub(crate) fn start(
+    files: &[PathBuf],
+    unit: Unit,
+    mark: Mark,
+    record_bytes_max: usize,
+) -> Outcome<Input> {
     let mut sources = Vec::new();
     if files.is_empty() {
         sources.push(standard_input()?);
@@ -76,7 +89,7 @@ pub(crate) fn start(files: &[PathBuf], unit: Unit, record_bytes_max: usize) -> O
         .saturating_add(ENCODED_EXTRA);
     std::thread::Builder::new()
         .name("ottla-input".to_owned())
-        .spawn(move || read_all(sources, unit, line_bytes_max, &sender))
+        .spawn(move || read_all(sources, unit, mark, line_bytes_max, &sender))
         .map_err(|error| Failure::from(error).context("start reading"))?;
     Ok(Input { lines, size_bytes })
 }
@@ -107,12 +120,22 @@ fn open(path: &Path) -> Outcome<Source> {
     Ok(Source { name, file })
 }
 
-fn read_all(sources: Vec<Source>, unit: Unit, line_bytes_max: usize, sender: &mpsc::Sender<Chunk>) {
+fn read_all(
+    sources: Vec<Source>,
+    unit: Unit,
+    mark: Mark,
+    line_bytes_max: usize,
+    sender: &mpsc::Sender<Chunk>,
+) {
     let mut bytes_read = 0;
     for source in sources {
+        let input: Box<dyn Read> = match mark {
+            Mark::Encoding => Box::new(ottla_text::unmarked(source.file)),
+            Mark::Data => Box::new(source.file),
+        };
         let mut reader = Reader {
             name: source.name,
-            reader: BufReader::with_capacity(BUFFER_BYTES, source.file),
+            reader: BufReader::with_capacity(BUFFER_BYTES, input),
             unit,
             line_bytes_max,
             number: 0,
@@ -208,15 +231,14 @@ impl<R: Read> Reader<R> {
         let limit = u64::try_from(self.line_bytes_max).unwrap_or(u64::MAX);
         let mut reader: Take<&mut BufReader<R>> =
             Read::take(&mut self.reader, limit.saturating_add(2));
-        let read = reader.read_until(b'\n', &mut bytes).map_err(|error| {
-            Failure::failed(error.to_string()).context(format!("read {}", self.name))
-        })?;
+        let read = reader.read_until(b'\n', &mut bytes);
+        let location = format!("line {} of {}", self.number + 1, self.name);
+        let read = read.map_err(|error| Failure::failed(error.to_string()).context(&location))?;
         if read == 0 {
             return Ok(None);
         }
         self.number += 1;
         *bytes_read += read as u64;
-        let location = format!("line {} of {}", self.number, self.name);
         if bytes.last() == Some(&b'\n') {
             bytes.pop();
         }

@@ -1,34 +1,26 @@
 //! Parses input lines into producer records.
-//!
-//! A key, value or header in JSON input is never parsed and written again, so it keeps its bytes.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_client::ProducerRecord;
-use serde::{
-    Deserialize, Deserializer,
-    de::{IgnoredAny, MapAccess, SeqAccess, Visitor},
-};
-use serde_json::value::RawValue;
+use ottla_record_text::{InputRecord, Part, TextError, Timestamp};
 
-use super::{
-    Input, ProduceArguments,
-    encode::{Encoder, Encoders},
-};
+use super::{Input, ProduceArguments, encode::Encoders};
 use crate::{
     failure::{Failure, Outcome},
     text::from_base64,
     time::parse_timestamp,
 };
 
-#[derive(Debug)]
 pub(super) struct LineParser {
     topic: Arc<str>,
     partition: Option<i32>,
     key: Option<Bytes>,
     headers: Vec<(String, Option<Bytes>)>,
-    is_json: bool,
+    input: Input,
+    /// Whether a carriage return at the end of a line is data.
+    is_raw: bool,
     key_separator: Option<String>,
     is_base64: bool,
     null: Option<String>,
@@ -54,7 +46,8 @@ impl LineParser {
             partition: arguments.partition,
             key: arguments.key.clone().map(Bytes::from),
             headers: headers.collect(),
-            is_json,
+            input: arguments.input,
+            is_raw: arguments.raw,
             key_separator: arguments.key_separator.clone(),
             is_base64: arguments.base64,
             null: arguments.null.clone(),
@@ -63,22 +56,36 @@ impl LineParser {
         })
     }
 
-    pub(super) fn record(&self, line: &Bytes) -> Result<ProducerRecord, String> {
+    /// Returns whether `line` is an empty row among lines of JSON.
+    pub(super) fn skips(&self, line: &[u8]) -> bool {
+        let is_json = match self.input {
+            Input::Json => true,
+            // With `--null ''`, an empty line is a tombstone.
+            Input::Value => {
+                self.encoders.chosen[Part::Value as usize].is_some()
+                    && self.null.as_deref() != Some("")
+            }
+            Input::File => false,
+        };
+        is_json && line.trim_ascii().is_empty()
+    }
+
+    pub(super) async fn record(&mut self, line: &Bytes) -> Result<ProducerRecord, String> {
         let mut record = ProducerRecord::to(Arc::clone(&self.topic));
         record.partition = self.partition;
         record.headers.clone_from(&self.headers);
         record.key.clone_from(&self.key);
-        if self.is_json {
-            self.read_json(line, &mut record)?;
+        if self.input == Input::Json {
+            self.read_json(line, &mut record).await?;
         } else {
             self.read_line(line, &mut record)?;
         }
-        self.encoders.apply(&mut record.key, &mut record.value)?;
+        self.encoders.apply(&mut record)?;
         Ok(record)
     }
 
     fn read_line(&self, line: &Bytes, record: &mut ProducerRecord) -> Result<(), String> {
-        let value = match &self.key_separator {
+        let mut value = match &self.key_separator {
             None => line.clone(),
             Some(separator) => {
                 let at = find(line, separator.as_bytes())
@@ -87,6 +94,9 @@ impl LineParser {
                 line.slice(at + separator.len()..)
             }
         };
+        if self.input == Input::Value && !self.is_raw && value.ends_with(b"\r") && is_text(&value) {
+            value.truncate(value.len() - 1);
+        }
         record.value = self.field(value, "value")?;
         Ok(())
     }
@@ -106,163 +116,45 @@ impl LineParser {
         Ok(Some(bytes))
     }
 
-    fn read_json(&self, line: &Bytes, record: &mut ProducerRecord) -> Result<(), String> {
-        let object: Object = serde_json::from_slice(line).map_err(|error| {
-            format!(
-                "{error}. `--input json` takes one object with \"key\" and \"value\" per line. To send \
-                 JSON as the value, omit it, or use `--input file` for a whole file"
-            )
-        })?;
-        let key = decode_field(
-            object.key.as_deref(),
-            object.key_base64.as_deref(),
-            "key",
-            self.encoders.key.as_ref(),
-        )?;
+    async fn read_json(&mut self, line: &[u8], record: &mut ProducerRecord) -> Result<(), String> {
+        let input = InputRecord::parse(line).map_err(|error| explain(&error))?;
+        record.headers.extend(input.headers);
         // A key in the JSON object overrides `--key`.
-        if let Some(key) = key {
-            record.key = key;
+        if let Some(key) = input.key {
+            record.key = self.encoders.field(key, Part::Key, record).await?;
         }
-        let value = decode_field(
-            object.value.as_deref(),
-            object.value_base64.as_deref(),
-            "value",
-            self.encoders.value.as_ref(),
-        )?;
-        record.value = value.ok_or("missing value; use null for a tombstone")?;
-        for header in object.headers.unwrap_or_default().0 {
-            let encoded = header.value_base64.as_deref();
-            let value = decode_field(header.value.as_deref(), encoded, "header", None)?;
-            record.headers.push((header.key, value.flatten()));
+        record.value = self
+            .encoders
+            .field(input.value, Part::Value, record)
+            .await?;
+        if !self.repartition {
+            record.partition = self.partition.or(input.partition);
         }
-        if let Some(partition) = object.partition
-            && !self.repartition
-            && self.partition.is_none()
-        {
-            record.partition = Some(partition);
-        }
-        record.timestamp = match object.timestamp {
+        record.timestamp = match input.timestamp {
             None => None,
-            Some(Timestamp::Millis(millis)) => Some(millis),
-            Some(Timestamp::Text(text)) => Some(parse_timestamp(&text)?),
+            Some(Timestamp::Stored(millis)) => Some(millis),
+            Some(Timestamp::Typed(text)) => Some(parse_timestamp(&text)?),
         };
         Ok(())
     }
 }
 
-/// A record as printed by `consume -o json`. Its topic, offset and leader epoch are ignored.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Object {
-    #[serde(default, deserialize_with = "present")]
-    key: Option<Box<RawValue>>,
-    key_base64: Option<String>,
-    #[serde(default, deserialize_with = "present")]
-    value: Option<Box<RawValue>>,
-    value_base64: Option<String>,
-    headers: Option<Headers>,
-    partition: Option<i32>,
-    timestamp: Option<Timestamp>,
-    #[serde(rename = "topic")]
-    _topic: Option<IgnoredAny>,
-    #[serde(rename = "offset")]
-    _offset: Option<IgnoredAny>,
-    #[serde(rename = "leader_epoch")]
-    _leader_epoch: Option<IgnoredAny>,
-}
-
-/// Deserializes an explicit JSON `null` as `Some`, to distinguish it from a missing
-/// field.
-fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    deserializer: D,
-) -> Result<Option<T>, D::Error> {
-    T::deserialize(deserializer).map(Some)
-}
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Timestamp {
-    Millis(i64),
-    Text(String),
-}
-
-/// The headers in the order of the input: a list of [`Header`]s, or an object of names and values.
-#[derive(Default)]
-struct Headers(Vec<Header>);
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Header {
-    key: String,
-    #[serde(default, deserialize_with = "present")]
-    value: Option<Box<RawValue>>,
-    value_base64: Option<String>,
-}
-
-// An untagged enum cannot hold a `RawValue`, and a map would sort the names and drop repeated ones.
-impl<'de> Deserialize<'de> for Headers {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Headers, D::Error> {
-        deserializer.deserialize_any(Headers::default())
-    }
-}
-
-impl<'de> Visitor<'de> for Headers {
-    type Value = Headers;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list or an object of headers")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Headers, A::Error> {
-        while let Some(header) = list.next_element()? {
-            self.0.push(header);
+fn explain(error: &TextError) -> String {
+    match error {
+        TextError::Json(error) if error.to_string().contains("`ottla_export`") => {
+            "this is an exported topic, which `ottla topic import` reads".to_owned()
         }
-        Ok(self)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<Headers, A::Error> {
-        while let Some((key, value)) = object.next_entry()? {
-            self.0.push(Header {
-                key,
-                value: Some(value),
-                value_base64: None,
-            });
-        }
-        Ok(self)
+        TextError::Json(_) | TextError::NotAnObject => format!(
+            "{error}. `--input json` takes one object with \"key\" and \"value\" per line. To send \
+             JSON as the value, omit it, or use `--input file` for a whole file"
+        ),
+        other => other.to_string(),
     }
 }
 
-/// Decodes a field given either as JSON or as base64. Returns `None` if both are absent.
-fn decode_field(
-    json: Option<&RawValue>,
-    encoded: Option<&str>,
-    name: &str,
-    encoder: Option<&Encoder>,
-) -> Result<Option<Option<Bytes>>, String> {
-    match (json, encoded) {
-        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 are mutually exclusive")),
-        (Some(json), None) => json_bytes(json, encoder)
-            .map(Some)
-            .map_err(|error| format!("{name}: {error}")),
-        (None, Some(encoded)) => {
-            let decoded = from_base64(encoded.as_bytes());
-            let decoded = decoded.map_err(|reason| format!("{name}_base64: {reason}"))?;
-            Ok(Some(Some(decoded.into())))
-        }
-        (None, None) => Ok(None),
-    }
-}
-
-/// Returns `None` for null, the contents of a string, and any other JSON as it was written. A
-/// string keeps its quotes for an `encoder`, which reads JSON.
-fn json_bytes(json: &RawValue, encoder: Option<&Encoder>) -> serde_json::Result<Option<Bytes>> {
-    Ok(match json.get() {
-        "null" => None,
-        text if text.starts_with('"') && encoder.is_none() => {
-            Some(serde_json::from_str::<String>(text)?.into())
-        }
-        text => Some(Bytes::copy_from_slice(text.as_bytes())),
-    })
+/// Only text has a CRLF line ending. In binary data, that byte is a byte like any other.
+fn is_text(bytes: &[u8]) -> bool {
+    !bytes.contains(&0) && str::from_utf8(bytes).is_ok()
 }
 
 fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
@@ -280,52 +172,76 @@ mod tests {
             partition: None,
             key: None,
             headers: Vec::new(),
-            is_json: false,
+            input: Input::Value,
+            is_raw: false,
             key_separator: None,
             is_base64: false,
             null: None,
             repartition: false,
-            encoders: Encoders::default(),
+            encoders: Encoders {
+                chosen: [None, None],
+                named: Err(Failure::failed("no registry")),
+            },
         }
     }
 
     fn json() -> LineParser {
         LineParser {
-            is_json: true,
+            input: Input::Json,
             ..parser()
         }
     }
 
-    fn read(parser: &LineParser, line: &'static str) -> Result<ProducerRecord, String> {
-        parser.record(&Bytes::from_static(line.as_bytes()))
+    fn read(parser: &mut LineParser, line: &'static str) -> Result<ProducerRecord, String> {
+        futures::executor::block_on(parser.record(&Bytes::from_static(line.as_bytes())))
     }
 
     #[test]
     fn a_line_is_a_value_or_a_key_and_a_value() {
-        let record = read(&parser(), "a:b").unwrap();
+        let record = read(&mut parser(), "a:b").unwrap();
         assert_eq!((record.key, record.value), (None, Some("a:b".into())));
-        let with_key = LineParser {
+        let mut with_key = LineParser {
             key_separator: Some("::".to_owned()),
             null: Some("NULL".to_owned()),
             ..parser()
         };
-        let record = read(&with_key, "a::b::c").unwrap();
+        let record = read(&mut with_key, "a::b::c").unwrap();
         assert_eq!(record.key, Some("a".into()));
         assert_eq!(record.value, Some("b::c".into()));
-        let record = read(&with_key, "NULL::NULL").unwrap();
+        let record = read(&mut with_key, "NULL::NULL").unwrap();
         assert_eq!((record.key, record.value), (None, None));
-        assert!(read(&with_key, "a:b").is_err());
+        assert!(read(&mut with_key, "a:b").is_err());
+    }
+
+    #[test]
+    fn a_carriage_return_ends_a_line_of_text_unless_the_input_is_raw() {
+        for (is_raw, line, expected) in [
+            (false, &b"\xf6:NULL\r"[..], None),
+            (false, b"k:a\r\r", Some(&b"a\r"[..])),
+            (false, b"k:\xff\r", Some(b"\xff\r")),
+            (false, b"k:\0\r", Some(b"\0\r")),
+            (true, b"k:NULL\r", Some(b"NULL\r")),
+        ] {
+            let mut parser = LineParser {
+                key_separator: Some(":".to_owned()),
+                null: Some("NULL".to_owned()),
+                is_raw,
+                ..parser()
+            };
+            let record = futures::executor::block_on(parser.record(&line.into())).unwrap();
+            assert_eq!(record.value.as_deref(), expected, "{line:?}");
+        }
     }
 
     #[test]
     fn base64_input_is_decoded_to_arbitrary_bytes() {
-        let parser = LineParser {
+        let mut parser = LineParser {
             is_base64: true,
             ..parser()
         };
-        let record = read(&parser, "AAr/").unwrap();
+        let record = read(&mut parser, "AAr/").unwrap();
         assert_eq!(record.value.as_deref(), Some(&[0, 10, 255][..]));
-        assert!(read(&parser, "?").is_err());
+        assert!(read(&mut parser, "?").is_err());
     }
 
     #[test]
@@ -333,7 +249,7 @@ mod tests {
         let line = r#"{"topic":"old","offset":7,"partition":2,"timestamp":1700000000000,
             "key":"k","value_base64":"AP8=","leader_epoch":1,
             "headers":[{"key":"a","value":"1"},{"key":"a","value":null}]}"#;
-        let record = read(&json(), line).unwrap();
+        let record = read(&mut json(), line).unwrap();
         assert_eq!(&*record.topic, "t");
         assert_eq!(record.partition, Some(2));
         assert_eq!(record.timestamp, Some(1_700_000_000_000));
@@ -341,36 +257,19 @@ mod tests {
         assert_eq!(record.value.as_deref(), Some(&[0, 255][..]));
         let headers = [("a".to_owned(), Some("1".into())), ("a".to_owned(), None)];
         assert_eq!(record.headers, headers);
-        let record = read(&json(), r#"{"value":{"b":[1, null]},"headers":{"h":"x"}}"#).unwrap();
+        let record = read(
+            &mut json(),
+            r#"{"value":{"b":[1, null]},"headers":{"h":"x"}}"#,
+        )
+        .unwrap();
         assert_eq!(record.value, Some(r#"{"b":[1, null]}"#.into()));
         assert_eq!(record.headers, [("h".to_owned(), Some("x".into()))]);
         let record = read(
-            &json(),
+            &mut json(),
             r#"{"value":null,"timestamp":"1970-01-01T00:00:01Z"}"#,
         )
         .unwrap();
         assert_eq!((record.value, record.timestamp), (None, Some(1000)));
-    }
-
-    #[test]
-    fn json_input_keeps_the_bytes_of_keys_values_and_headers() {
-        for text in [
-            r#"{"z":1, "price":10.10,"wei":123456789012345678901,"z":"\u00f6"}"#,
-            "1E400",
-            "-0.0",
-        ] {
-            let object = format!(r#"{{"z":{text},"a":{text},"z":{text}}}"#);
-            let list = ["z", "a", "z"].map(|key| format!(r#"{{"key":"{key}","value":{text}}}"#));
-            for headers in [object, format!("[{}]", list.join(","))] {
-                let line = format!(r#"{{"key": {text} ,"value":{text},"headers":{headers}}}"#);
-                let record = json().record(&line.into()).unwrap();
-                let bytes = Some(Bytes::from(text));
-                assert_eq!(record.key, bytes);
-                assert_eq!(record.value, bytes);
-                let expected = ["z", "a", "z"].map(|key| (key.to_owned(), bytes.clone()));
-                assert_eq!(record.headers, expected);
-            }
-        }
     }
 
     #[test]
@@ -385,22 +284,22 @@ mod tests {
             r#"{"value":"v","timestamp":"soon"}"#,
             r#"{"value":"v","partition":"one"}"#,
         ] {
-            assert!(read(&json(), invalid).is_err(), "{invalid}");
+            assert!(read(&mut json(), invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
     fn partition_options_override_the_partition_in_json_input() {
         let line = r#"{"value":"v","partition":2}"#;
-        let fixed = LineParser {
+        let mut fixed = LineParser {
             partition: Some(1),
             ..json()
         };
-        assert_eq!(read(&fixed, line).unwrap().partition, Some(1));
-        let spread = LineParser {
+        assert_eq!(read(&mut fixed, line).unwrap().partition, Some(1));
+        let mut spread = LineParser {
             repartition: true,
             ..json()
         };
-        assert_eq!(read(&spread, line).unwrap().partition, None);
+        assert_eq!(read(&mut spread, line).unwrap().partition, None);
     }
 }

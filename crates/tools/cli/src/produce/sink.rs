@@ -51,7 +51,10 @@ impl Sink {
                 Failure::failed("records were not delivered in time")
             }
             Ok(()) => match producer.commit().await {
-                Ok(()) => return Ok(()),
+                Ok(()) => {
+                    producer.wait_for_markers().await;
+                    return Ok(());
+                }
                 Err(error @ TransactionError::Abortable(_)) => error.into(),
                 Err(error) => {
                     return Err(Failure::from(error).context("the commit was not confirmed"));

@@ -19,9 +19,9 @@ use super::{
     script::{Main, Script, Syntax},
 };
 use crate::{
-    consume::reader::{Reader, failure},
     failure::{Exit, Failure},
     pattern::Pattern,
+    reader::{Reader, failure},
     signals::Signals,
     terminal::escape_for,
 };

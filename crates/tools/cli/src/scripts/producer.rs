@@ -20,7 +20,7 @@ use crate::{
     produce::{
         IN_FLIGHT_MAX,
         deliveries::{self, DeliveryStats, InFlight},
-        input::{self, Chunk, Unit},
+        input::{self, Chunk, Mark, Unit},
         sink::Sink,
     },
     signals::Signals,
@@ -100,7 +100,7 @@ async fn run(options: &Options) -> Result {
     let producer = Producer::new(config).map_err(|error| Error::Usage(error.to_string()))?;
     settings.connect_within(patience).await?;
     let mut signals = Signals::new()?;
-    let mut input = input::start(&[], Unit::Line, record_bytes_max)?;
+    let mut input = input::start(&[], Unit::Line, Mark::Encoding, record_bytes_max)?;
     let (accepted, mut in_flight) = mpsc::channel(IN_FLIGHT_MAX);
     let stats = DeliveryStats::default();
     let feeding = async {

@@ -38,6 +38,8 @@ struct MessagesPage<'a> {
     /// The number of offsets at or above the last stable offsets, which open transactions hide.
     /// `total` does not include them.
     unstable: u64,
+    /// The number of records in this step that the filter could not decode.
+    unjudged: u64,
     /// The cursor of the next request; empty at the end.
     next: String,
     problem: Option<PageError>,
@@ -75,6 +77,7 @@ fn step(request: &TopicRequest, cursor: Option<&Cursor>) -> Result<Response, Pag
         total: scan.whole.offsets(),
         unread: scan.unread(),
         unstable: scan.unstable()?,
+        unjudged: scan.unjudged,
         next: next.to_string(),
         problem: scan.require_complete().err(),
     })

@@ -6,11 +6,11 @@
 use std::{borrow::Cow, cell::OnceCell, collections::HashMap, sync::Arc};
 
 use ottla_access::{Operation, Resource};
+use ottla_record_text::Part;
 use ottla_records::Record;
 use ottla_registry::{Snapshot, topic_of};
-use ottla_schema::{
-    Format, Frame, KEY_SCHEMA_ID_HEADER, PayloadError, Schema, SchemaId, VALUE_SCHEMA_ID_HEADER,
-};
+use ottla_schema::{Format, Frame, PayloadError, Schema, SchemaId};
+use ottla_search::Searchable;
 use serde::de::IgnoredAny;
 
 use super::search::{TopicRequest, View};
@@ -22,22 +22,6 @@ const SCHEMAS_MAX: usize = 256;
 /// Maximum memory of the schemas that one request caches. The request keeps them alive even if the
 /// registry's cache evicts them.
 const SCHEMAS_BYTES_MAX: usize = 16 << 20;
-
-#[derive(Clone, Copy)]
-pub(super) enum Part {
-    Key,
-    Value,
-}
-
-impl Part {
-    /// Returns the subject under the TopicNameStrategy.
-    pub(super) fn subject(self, topic: &str) -> String {
-        match self {
-            Part::Key => format!("{topic}-key"),
-            Part::Value => format!("{topic}-value"),
-        }
-    }
-}
 
 /// How bytes were turned into text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +56,8 @@ impl Encoding {
 pub(super) struct Decoded<'a> {
     pub(super) encoding: Encoding,
     pub(super) text: Cow<'a, str>,
+    /// The schema of [`Encoding::Schema`].
+    pub(super) schema: Option<Arc<Schema>>,
     /// Why the data was not decoded although it seems to have a schema id.
     pub(super) problem: Option<String>,
 }
@@ -104,6 +90,7 @@ impl Decoded<'_> {
         Decoded {
             encoding,
             text,
+            schema: None,
             problem: None,
         }
     }
@@ -119,7 +106,7 @@ pub(super) fn printable(bytes: &[u8]) -> Option<&str> {
 }
 
 /// Reads a signed big-endian integer, as Kafka's Short, Integer and Long serializers write it.
-pub(super) fn integer(bytes: &[u8]) -> Option<i64> {
+fn integer(bytes: &[u8]) -> Option<i64> {
     let (first, rest) = bytes
         .split_first()
         .filter(|_| matches!(bytes.len(), 2 | 4 | 8))?;
@@ -129,15 +116,6 @@ pub(super) fn integer(bytes: &[u8]) -> Option<i64> {
                 number << 8 | i64::from(*byte)
             }),
     )
-}
-
-/// Returns the value of the last header with this name.
-pub(super) fn header<'a>(record: &Record<'a>, name: &str) -> Option<&'a [u8]> {
-    record
-        .headers
-        .iter()
-        .rfind(|header| header.key == name.as_bytes())?
-        .value
 }
 
 /// Returns the registry's state. Call this on a blocking thread.
@@ -155,7 +133,7 @@ pub(super) struct Decoder {
 
 /// Why a key or value with a schema id is shown without its schema.
 #[derive(Clone, Debug, thiserror::Error)]
-enum DecodeError {
+pub(super) enum DecodeError {
     #[error(transparent)]
     Registry(PageError),
     #[error("schema {0} is not registered, or you may not see it")]
@@ -189,16 +167,28 @@ impl Decoder {
         }
     }
 
-    /// Returns the bytes that filters match: the decoded text, or else the data itself.
-    pub(super) fn searchable<'a>(&mut self, record: &Record<'a>, part: Part) -> Cow<'a, [u8]> {
-        let (bytes, view, frame) = self.select(record, part);
-        let decoded = match view {
-            View::Auto | View::Text => frame.and_then(|frame| self.decode_frame(&frame, part).ok()),
-            View::Hex | View::Integer => bytes.map(|bytes| Decoded::plain(Some(bytes), view)),
-        };
-        match decoded {
-            Some(decoded) => decoded.text.into_owned().into_bytes().into(),
-            None => bytes.unwrap_or_default().into(),
+    /// Returns the schema and the JSON of a key or value, if it has a schema that decodes it.
+    pub(super) fn decode_with_schema(
+        &mut self,
+        record: &Record<'_>,
+        part: Part,
+    ) -> Option<(Arc<Schema>, String)> {
+        let (_, _, frame) = self.select(record, part);
+        let decoded = self.decode_frame(&frame?, part).ok()?;
+        Some((decoded.schema?, decoded.text.into_owned()))
+    }
+
+    /// Returns the form of a key or value that filters match.
+    pub(super) fn searchable<'a>(&mut self, record: &Record<'a>, part: Part) -> Searchable<'a> {
+        match self.select(record, part) {
+            (_, _, Some(frame)) => match self.decode_frame(&frame, part) {
+                Ok(decoded) => Searchable::Decoded(decoded.text),
+                Err(_) => Searchable::Undecodable,
+            },
+            (bytes @ Some(_), view @ (View::Hex | View::Integer), None) => {
+                Searchable::Decoded(Decoded::plain(bytes, view).text)
+            }
+            (_, _, None) => Searchable::AsStored,
         }
     }
 
@@ -212,22 +202,12 @@ impl Decoder {
         part: Part,
     ) -> (Option<&'a [u8]>, View, Option<Frame<'a>>) {
         let search = &self.request.search;
-        let (bytes, view, id_header) = match part {
-            Part::Key => (record.key, search.key_as, KEY_SCHEMA_ID_HEADER),
-            Part::Value => (record.value, search.value_as, VALUE_SCHEMA_ID_HEADER),
+        let view = match part {
+            Part::Key => search.key_as,
+            Part::Value => search.value_as,
         };
-        let id_header = header(record, id_header);
-        // Checking the magic byte here saves building an error for every unframed record.
-        let framed = bytes.filter(|bytes| {
-            view == View::Auto && (id_header.is_some() || matches!(bytes, [0 | 1, ..]))
-        });
-        let frame = framed.and_then(|bytes| Frame::parse(bytes, id_header).ok());
-        // A small 64-bit integer looks like schema id 0, which is never assigned.
-        (
-            bytes,
-            view,
-            frame.filter(|frame| frame.id != SchemaId::Id(0)),
-        )
+        let frame = part.frame(record).filter(|_| view == View::Auto);
+        (part.of(record), view, frame)
     }
 
     fn decode_frame(
@@ -235,8 +215,22 @@ impl Decoder {
         frame: &Frame<'_>,
         part: Part,
     ) -> Result<Decoded<'static>, DecodeError> {
-        let TopicRequest { cx, topic, .. } = &self.request;
         let id = frame.id;
+        let schema = self.schema(id, part)?;
+        let text = schema
+            .decode(frame)
+            .map_err(|error| DecodeError::Mismatch { id, error })?;
+        Ok(Decoded {
+            encoding: Encoding::Schema(schema.format(), id),
+            text: text.into(),
+            schema: Some(schema),
+            problem: None,
+        })
+    }
+
+    /// Returns the schema that `id` means in this part of the topic's records.
+    pub(super) fn schema(&mut self, id: SchemaId, part: Part) -> Result<Arc<Schema>, DecodeError> {
+        let TopicRequest { cx, topic, .. } = &self.request;
         let bytes = || {
             self.schemas
                 .values()
@@ -262,14 +256,6 @@ impl Decoder {
                 .ok_or(DecodeError::NotRegistered(id))?;
             snapshot.parse(version).map_err(DecodeError::Unparsable)
         });
-        let schema = schema.clone()?;
-        let text = schema
-            .decode(frame)
-            .map_err(|error| DecodeError::Mismatch { id, error })?;
-        Ok(Decoded {
-            encoding: Encoding::Schema(schema.format(), id),
-            text: text.into(),
-            problem: None,
-        })
+        schema.clone()
     }
 }

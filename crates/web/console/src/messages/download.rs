@@ -1,6 +1,6 @@
 //! Downloads: all matches of a search as JSON lines, and the bytes of one value.
 
-use std::{io::Write as _, time::Duration};
+use std::time::Duration;
 
 use axum::{
     Form,
@@ -9,17 +9,11 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use ottla_budget::Lease;
-use serde_json::Value;
+use ottla_record_text::{Line, Part};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{
-    cursor::Position,
-    decode::{Decoded, Decoder, Part},
-    merge::Message,
-    scan::Scan,
-    search::{TopicRequest, View},
-};
+use super::{cursor::Position, decode::Decoder, merge::Message, scan::Scan, search::TopicRequest};
 use crate::error::PageError;
 
 const CHUNK_BYTES: usize = 64 << 10;
@@ -108,44 +102,26 @@ fn next_chunk(scan: &mut Scan) -> Result<Vec<u8>, PageError> {
     while chunk.len() < CHUNK_BYTES
         && let Some(message) = scan.next(deadline)?
     {
-        write_line(&mut chunk, &message, &mut scan.decoder).map_err(PageError::unavailable)?;
+        write_line(&mut chunk, &message, &mut scan.decoder);
     }
     scan.require_complete().map(|()| chunk)
 }
 
-fn write_line(
-    output: &mut Vec<u8>,
-    message: &Message,
-    decoder: &mut Decoder,
-) -> std::io::Result<()> {
+fn write_line(output: &mut Vec<u8>, message: &Message, decoder: &mut Decoder) {
     let record = message.record();
-    let headers = record.headers.iter().map(|header| {
-        let name = Value::from(String::from_utf8_lossy(header.key));
-        format!(
-            r#"{{"name":{name},{}}}"#,
-            fields("value", Decoded::plain(header.value, View::Auto))
-        )
+    let decoded = Part::BOTH.map(|part| decoder.decode_with_schema(&record, part));
+    let [key, value] = decoded.each_ref().map(|decoded| match decoded {
+        Some((schema, json)) => ottla_record_text::Form::Decoded(schema, json),
+        None => ottla_record_text::Form::Embedded,
     });
-    writeln!(
-        output,
-        r#"{{"partition":{},"offset":{},"timestamp":{},{},{},"headers":[{}]}}"#,
-        message.partition,
-        record.offset,
-        record.timestamp,
-        fields("key", decoder.decode(&record, Part::Key)),
-        fields("value", decoder.decode(&record, Part::Value)),
-        headers.collect::<Vec<_>>().join(",")
-    )
-}
-
-/// Returns the JSON fields `name` and `name_encoding`.
-fn fields(name: &str, Decoded { encoding, text, .. }: Decoded<'_>) -> String {
-    // Put the JSON on one line. That is safe, because valid JSON has line breaks only between
-    // tokens.
-    let json = if encoding.is_json() {
-        text.replace(['\r', '\n'], " ")
-    } else {
-        Value::from(text).to_string()
+    let line = Line {
+        topic: None,
+        partition: message.partition,
+        leader_epoch: None,
+        record: &record,
+        key,
+        value,
     };
-    format!(r#""{name}":{json},"{name}_encoding":"{}""#, encoding.name())
+    line.write(output);
+    output.push(b'\n');
 }

@@ -1,14 +1,8 @@
 //! Builds the record filter of a search.
 
-use std::borrow::Cow;
+use ottla_search::{CONDITION_SYNTAX, Condition, Filter, Text};
 
-use ottla_records::Record;
-use ottla_search::{CONDITION_SYNTAX, Condition, Decode, Filter, Text};
-
-use super::{
-    decode::{Decoder, Part},
-    search::Search,
-};
+use super::search::Search;
 use crate::error::PageError;
 
 /// Returns the filter that the parameters of `search` describe.
@@ -20,16 +14,6 @@ pub(super) fn parse_filter(search: &Search) -> Result<Filter, PageError> {
         headers: Vec::from_iter(parse_condition("header", &search.header)?),
         fields: Vec::from_iter(parse_condition("field", &search.field)?),
     })
-}
-
-impl Decode for Decoder {
-    fn key<'a>(&mut self, record: &Record<'a>) -> Cow<'a, [u8]> {
-        self.searchable(record, Part::Key)
-    }
-
-    fn value<'a>(&mut self, record: &Record<'a>) -> Cow<'a, [u8]> {
-        self.searchable(record, Part::Value)
-    }
 }
 
 /// Parses the search parameter `parameter`, or returns `None` if it is blank.

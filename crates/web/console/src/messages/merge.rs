@@ -11,6 +11,7 @@ use std::{cmp::Reverse, collections::VecDeque, ops::Range};
 
 use ottla_client::{BrokerError, FetchedBatches};
 use ottla_records::{Header, Record, batches};
+use ottla_search::Verdict;
 
 use super::cursor::Cursor;
 
@@ -25,6 +26,8 @@ const FIRST_WINDOW: i64 = 50;
 /// An owned copy of a record, so that the fetched batch need not stay in memory.
 pub(super) struct Message {
     pub(super) partition: i32,
+    /// Whether the filter could not tell if the record matches.
+    pub(super) is_unjudged: bool,
     offset: i64,
     timestamp: i64,
     key: Option<Vec<u8>>,
@@ -33,10 +36,11 @@ pub(super) struct Message {
 }
 
 impl Message {
-    fn new(partition: i32, record: &Record<'_>) -> Message {
+    fn new(partition: i32, record: &Record<'_>, verdict: Verdict) -> Message {
         let headers = record.headers.iter();
         Message {
             partition,
+            is_unjudged: verdict == Verdict::Unknown,
             offset: record.offset,
             timestamp: record.timestamp,
             key: record.key.map(Vec::from),
@@ -165,12 +169,12 @@ impl Merge {
         )
     }
 
-    /// Buffers the fetched records that pass `filter`. Fails if a batch is corrupt.
+    /// Buffers the fetched records that `filter` does not reject. Fails if a batch is corrupt.
     pub(super) fn on_fetched(
         &mut self,
         partition: i32,
         fetched: &FetchedBatches,
-        filter: impl FnMut(&Record<'_>) -> bool,
+        filter: impl FnMut(&Record<'_>) -> Verdict,
     ) -> Result<(), BrokerError> {
         let reader = self
             .readers
@@ -238,7 +242,7 @@ impl Reader {
     fn on_fetched(
         &mut self,
         fetched: &FetchedBatches,
-        filter: impl FnMut(&Record<'_>) -> bool,
+        filter: impl FnMut(&Record<'_>) -> Verdict,
     ) -> Result<(), BrokerError> {
         let requested = self.fetch().offset;
         let end = fetched.end_offset()?;
@@ -272,7 +276,7 @@ impl Reader {
         &mut self,
         fetched: &FetchedBatches,
         offsets: Range<i64>,
-        mut filter: impl FnMut(&Record<'_>) -> bool,
+        mut filter: impl FnMut(&Record<'_>) -> Verdict,
     ) -> Result<(), BrokerError> {
         // After an overflow, this partition is fetched again only when its match is the next to be
         // returned, so keep at least that match even if it exceeds the budget.
@@ -285,10 +289,13 @@ impl Reader {
             if !self.backwards || reached.is_none() {
                 reached = Some(record.timestamp);
             }
-            if (overflow.is_some() && !self.backwards) || !filter(record) {
+            if overflow.is_some() && !self.backwards {
                 return;
             }
-            let message = Message::new(self.partition, record);
+            let message = match filter(record) {
+                Verdict::NoMatch => return,
+                verdict => Message::new(self.partition, record, verdict),
+            };
             bytes += message.memory_bytes();
             matches.insert(if self.backwards { 0 } else { matches.len() }, message);
             while bytes > self.buffer_bytes_max
@@ -379,9 +386,14 @@ mod tests {
                 Step::Fetch(fetches) => {
                     for fetch in fetches {
                         merge
-                            .on_fetched(fetch.partition, &serve(&fetch, time), |record| {
-                                record.offset % 3 == 0
-                            })
+                            .on_fetched(
+                                fetch.partition,
+                                &serve(&fetch, time),
+                                |record| match record.offset % 3 {
+                                    0 => Verdict::Match,
+                                    _ => Verdict::NoMatch,
+                                },
+                            )
                             .unwrap();
                     }
                 }

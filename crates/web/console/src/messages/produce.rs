@@ -6,46 +6,68 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse as _, Response},
 };
-use bytes::Bytes;
 use ottla_access::{Operation, Resource};
 use ottla_client::{DeliveryError, Producer, ProducerConfig, ProducerRecord};
+use ottla_record_text::Part;
 use serde::Deserialize;
 
 use super::{
     cursor::{Cursor, Position},
-    decode::{Decoded, Encoding, Part, printable, registry_snapshot},
+    decode::registry_snapshot,
+    draft::{Draft, Input, header_lines, parse_headers},
     scan::Scan,
     search::TopicRequest,
 };
 use crate::{
     context::Context,
     error::{PageError, render},
-    format::indent,
     state::CALL_TIMEOUT,
 };
 
-/// How the text of a form field becomes bytes.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Input {
-    #[default]
-    Text,
-    /// JSON, encoded with the latest schema of the topic's subject.
-    Schema,
-    Hex,
-    Null,
-}
-
+/// The fields as a browser sends them.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct ProduceForm {
+pub(super) struct Fields {
     key: String,
     key_format: Input,
+    key_schema: String,
+    key_exact: String,
     value: String,
     value_format: Input,
-    /// The record's headers, with one `name=value` on each line.
+    value_schema: String,
+    value_exact: String,
     headers: String,
     partition: String,
+}
+
+#[derive(Default)]
+struct ProduceForm {
+    key: Draft,
+    value: Draft,
+    /// The record's headers, one on each line.
+    headers: String,
+    partition: String,
+}
+
+impl From<Fields> for ProduceForm {
+    fn from(fields: Fields) -> ProduceForm {
+        ProduceForm {
+            key: Draft {
+                text: fields.key,
+                input: fields.key_format,
+                schema: fields.key_schema,
+                exact: fields.key_exact,
+            },
+            value: Draft {
+                text: fields.value,
+                input: fields.value_format,
+                schema: fields.value_schema,
+                exact: fields.value_exact,
+            },
+            headers: fields.headers,
+            partition: fields.partition,
+        }
+    }
 }
 
 #[derive(Template)]
@@ -66,15 +88,15 @@ pub(super) async fn form(
     let show = move || {
         let TopicRequest { cx, topic, .. } = &request;
         check_destination(cx, topic)?;
-        let (draft, notice) = match &position.cursor {
+        let draft = match &position.cursor {
             Some(cursor) => ProduceForm::copy(&request, cursor)?,
-            None => (ProduceForm::empty(&request), None),
+            None => ProduceForm::empty(&request),
         };
         render(&ProducePage {
             cx,
             topic,
             draft: &draft,
-            notice: notice.map(|text| ("warn", text)),
+            notice: None,
         })
     };
     cx.run_blocking(show).await
@@ -82,8 +104,9 @@ pub(super) async fn form(
 
 pub(super) async fn submit(
     request: TopicRequest,
-    Form(draft): Form<ProduceForm>,
+    Form(fields): Form<Fields>,
 ) -> Result<Response, PageError> {
+    let draft = ProduceForm::from(fields);
     let cx = request.cx.clone();
     let send = move || {
         let TopicRequest { cx, topic, .. } = &request;
@@ -130,69 +153,37 @@ impl ProduceForm {
             }
             Ok(_) | Err(_) => Input::Text,
         };
+        let [key, value] = Part::BOTH.map(|part| Draft {
+            input: input(part),
+            ..Draft::default()
+        });
         ProduceForm {
-            key_format: input(Part::Key),
-            value_format: input(Part::Value),
+            key,
+            value,
             ..ProduceForm::default()
         }
     }
 
-    /// Returns a form that is filled with an existing record, and a warning if some headers could
-    /// not be copied.
-    fn copy(
-        request: &TopicRequest,
-        cursor: &Cursor,
-    ) -> Result<(ProduceForm, Option<&'static str>), PageError> {
+    /// Returns a form that is filled with an existing record.
+    fn copy(request: &TopicRequest, cursor: &Cursor) -> Result<ProduceForm, PageError> {
         let (message, mut decoder) = Scan::single(request, Some(cursor))?;
         let record = message.record();
-        let [(key, key_format), (value, value_format)] = [Part::Key, Part::Value].map(|part| {
-            let Decoded { encoding, text, .. } = decoder.decode(&record, part);
-            match encoding {
-                Encoding::Null => (String::new(), Input::Null),
-                Encoding::Schema(..) => (indent(&text), Input::Schema),
-                _ if encoding == Encoding::Hex || text.is_empty() => {
-                    (text.into_owned(), Input::Hex)
-                }
-                _ => (text.into_owned(), Input::Text),
-            }
-        });
-        let lines = record.headers.iter().filter_map(|header| {
-            let name = printable(header.key).filter(|name| !name.contains('='))?;
-            Some(format!("{name}={}", printable(header.value?)?))
-                .filter(|line| !line.contains(['\r', '\n']))
-        });
-        let lines: Vec<_> = lines.collect();
-        let notice = (lines.len() < record.headers.len())
-            .then_some("Null, binary and multi-line headers were not copied.");
-        let headers = lines.join("\n");
-        let partition = message.partition.to_string();
-        Ok((
-            ProduceForm {
-                key,
-                key_format,
-                value,
-                value_format,
-                headers,
-                partition,
-            },
-            notice,
-        ))
+        let [key, value] = Part::BOTH.map(|part| Draft::of(&record, part, &mut decoder));
+        Ok(ProduceForm {
+            key,
+            value,
+            headers: header_lines(&record.headers),
+            partition: message.partition.to_string(),
+        })
     }
 
     /// Returns the partition and offset of the acknowledged record.
     fn send(&self, request: &TopicRequest) -> Result<(i32, i64), PageError> {
         let TopicRequest { cx, topic, .. } = request;
         let mut record = ProducerRecord::to(topic.as_str());
-        if !self.key.is_empty() || self.key_format == Input::Hex {
-            record.key = encode(request, Part::Key, self.key_format, &self.key)?;
-        }
-        record.value = encode(request, Part::Value, self.value_format, &self.value)?;
-        for line in self.headers.lines().filter(|line| !line.trim().is_empty()) {
-            let (name, value) = line
-                .split_once('=')
-                .ok_or_else(|| PageError::bad_request("Write each header as name=value."))?;
-            record = record.header(name, value.to_owned());
-        }
+        record.headers = parse_headers(&self.headers)?;
+        record.key = self.key.encode(request, Part::Key, &mut record)?;
+        record.value = self.value.encode(request, Part::Value, &mut record)?;
         if !self.partition.is_empty() {
             record = record.partition(
                 self.partition
@@ -201,7 +192,7 @@ impl ProduceForm {
             );
         }
         let sent = cx.console.block_on(async {
-            let producer = producer(cx)?;
+            let producer = Producer::new(producer_config(cx)).map_err(PageError::unavailable)?;
             let delivery = producer
                 .send(record)
                 .await
@@ -220,37 +211,6 @@ impl ProduceForm {
     }
 }
 
-fn encode(
-    request: &TopicRequest,
-    part: Part,
-    input: Input,
-    text: &str,
-) -> Result<Option<Bytes>, PageError> {
-    let bytes = match input {
-        Input::Null => return Ok(None),
-        // Browsers send every line break of a form as CRLF.
-        Input::Text => text.replace("\r\n", "\n").into_bytes(),
-        Input::Hex => hex::decode(text.replace(char::is_whitespace, ""))
-            .map_err(|error| PageError::bad_request(format!("Invalid hex: {error}.")))?,
-        Input::Schema => {
-            let snapshot = registry_snapshot(&request.cx)?;
-            let subject = part.subject(&request.topic);
-            request
-                .cx
-                .require(Operation::Describe, Resource::topic(&request.topic))?;
-            let latest = snapshot.versions(&subject).next_back();
-            let latest = latest.ok_or_else(|| {
-                PageError::bad_request(format!("The subject {subject} has no schema."))
-            })?;
-            let schema = snapshot.parse(latest).map_err(PageError::bad_request)?;
-            schema.encode(latest.id, text, None).map_err(|error| {
-                PageError::bad_request(format!("The data does not match {subject}: {error}"))
-            })?
-        }
-    };
-    Ok(Some(bytes.into()))
-}
-
 /// Reports a denied or missing topic before anything is sent.
 pub(super) fn check_destination(cx: &Context, topic: &str) -> Result<(), PageError> {
     cx.require(Operation::Write, Resource::topic(topic))?;
@@ -260,8 +220,8 @@ pub(super) fn check_destination(cx: &Context, topic: &str) -> Result<(), PageErr
         .ok_or_else(|| PageError::not_found(format!("The topic {topic} does not exist.")))
 }
 
-/// Returns an idempotent producer with `acks=all` that acts as the user.
-pub(super) fn producer(cx: &Context) -> Result<Producer, PageError> {
+/// Returns the settings of an idempotent producer with `acks=all` that acts as the user.
+pub(super) fn producer_config(cx: &Context) -> ProducerConfig {
     let mut config = ProducerConfig::new(cx.console.client_config(cx.identity()));
     config.block_max = CALL_TIMEOUT;
     config.delivery_timeout = 2 * CALL_TIMEOUT;
@@ -269,10 +229,10 @@ pub(super) fn producer(cx: &Context) -> Result<Producer, PageError> {
     // are too large.
     config.request_bytes_max = config.buffer_bytes;
     config.create_missing_topics = false;
-    Producer::new(config).map_err(PageError::unavailable)
+    config
 }
 
-pub(super) fn delivery_error(error: DeliveryError) -> PageError {
+fn delivery_error(error: DeliveryError) -> PageError {
     if error.may_have_happened() {
         return PageError::unavailable(format!(
             "A message may or may not have been stored: {error}"

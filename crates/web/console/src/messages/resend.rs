@@ -1,6 +1,7 @@
 //! Sends the matches of a search again, oldest first, after a preview.
 //!
-//! The confirmation carries the previewed offsets, so records that arrive later are never sent.
+//! The confirmation carries the previewed offsets, so records that arrive later are never sent. A
+//! re-send has the place of the `ottla topic replay` with its filters, so neither repeats a record.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -10,16 +11,20 @@ use axum::{
     http::{Method, StatusCode},
     response::{IntoResponse as _, Response},
 };
-use ottla_client::ProducerRecord;
+use ottla_access::{Operation, Resource};
+use ottla_client::{CommittedOffset, ProducerRecord, TopicPartition, TransactionError};
+use ottla_replay::{
+    CopyError, Job, Offsets, Place, Route, TRANSACTION_BYTES_MAX, WriteError, Writer,
+};
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::{
     cursor::Cursor,
-    dead_letter,
-    produce::{audit, check_destination, delivery_error, producer},
+    filter::parse_filter,
+    produce::{audit, check_destination, producer_config},
     scan::Scan,
-    search::{Order, Search, TopicRequest},
+    search::{Order, Search, TopicRequest, View},
 };
 use crate::{
     context::Context,
@@ -33,18 +38,26 @@ const PREVIEW_TIME: Duration = Duration::from_secs(5);
 /// The time limit for reading the previewed offsets again and sending their matches.
 const SEND_TIME: Duration = Duration::from_secs(300);
 
-/// The fields of the re-send form. Each field must also be listed in `search::RESEND_FIELDS`.
+/// The fields of the re-send form. Those that a link can have must also be listed in
+/// `search::RESEND_FIELDS`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ResendForm {
+    /// The offsets that the user has picked, if not the whole search is to be sent.
     cursor: Option<Cursor>,
     /// The destination topic. If empty, each message goes to the original topic that its
     /// dead-letter headers name.
     destination: String,
     keep_headers: bool,
+    /// Whether to leave out messages that cannot be decoded for the search, or cannot be sent.
+    skip_invalid: bool,
     confirmed: bool,
-    /// The cursor of the matches that did not fit into the confirmed preview.
-    rest: String,
+    /// The offsets that the confirmed preview has read.
+    previewed: Option<Cursor>,
+    /// Whether the search has offsets after the previewed ones.
+    has_more: bool,
+    /// Whether to forget what was sent before.
+    reset: bool,
 }
 
 #[derive(Template)]
@@ -57,14 +70,17 @@ struct ResendPage<'a> {
     outcome: Outcome,
 }
 
-/// The result of a preview or of a confirmed re-send: how many messages would be sent, or were
-/// acknowledged, for each topic.
+/// The result of a preview or of a confirmed re-send.
 #[derive(Default)]
 struct Outcome {
+    /// How many messages would be sent, or were committed, for each topic.
     counts: BTreeMap<Arc<str>, usize>,
-    /// The offsets that the preview has read. `rest` is the cursor of the offsets after them.
+    skipped: u64,
+    /// The offsets that were read, and whether the search has more.
     covered: Cursor,
-    rest: String,
+    has_more: bool,
+    /// Whether an earlier re-send or replay has passed offsets of this search.
+    has_place: bool,
     problem: Option<PageError>,
 }
 
@@ -73,114 +89,244 @@ pub(super) async fn page(
     request: TopicRequest,
     Form(mut form): Form<ResendForm>,
 ) -> Result<Response, PageError> {
-    form.confirmed &= method == Method::POST && form.cursor.is_some();
+    form.previewed = form.previewed.or_else(|| form.cursor.clone());
+    form.confirmed &= method == Method::POST && form.previewed.is_some();
+    form.reset &= method == Method::POST;
     let cx = request.cx.clone();
     let respond = move || {
         let TopicRequest { cx, topic, search } = &request;
-        let mut scan = Scan::open(&request, form.cursor.as_ref(), Order::Oldest)?;
+        cx.require(Operation::Read, Resource::topic(topic))?;
+        let resend = Resend::new(&request, &form)?;
         let outcome = if form.confirmed {
-            send(&request, &form, &mut scan)?
+            resend.send()?
         } else {
-            preview(&request, &form, &mut scan)
+            resend.preview()?
         };
         let failure = outcome.problem.as_ref().filter(|_| form.confirmed);
         let status = failure.map_or(StatusCode::OK, |error| error.status);
-        Ok((
-            status,
-            render(&ResendPage {
-                cx,
-                topic,
-                search,
-                form: &form,
-                outcome,
-            }),
-        )
-            .into_response())
+        let page = ResendPage {
+            cx,
+            topic,
+            search,
+            form: &form,
+            outcome,
+        };
+        Ok((status, render(&page)).into_response())
     };
     cx.run_blocking(respond).await
 }
 
-/// Passes the copies of the next matches to `visit`, until the first error.
-fn for_each_copy(
-    request: &TopicRequest,
-    form: &ResendForm,
-    scan: &mut Scan,
-    mut visit: impl FnMut(ProducerRecord) -> Result<(), PageError>,
-) -> Result<(), PageError> {
-    let deadline = Instant::now()
-        + if form.confirmed {
-            SEND_TIME
-        } else {
-            PREVIEW_TIME
+struct Resend<'a> {
+    request: &'a TopicRequest,
+    form: &'a ResendForm,
+    route: Route<'a>,
+    place: Place,
+}
+
+impl<'a> Resend<'a> {
+    fn new(request: &'a TopicRequest, form: &'a ResendForm) -> Result<Resend<'a>, PageError> {
+        let TopicRequest { cx, topic, search } = request;
+        let target = Some(form.destination.trim()).filter(|name| !name.is_empty());
+        let filter = parse_filter(search)?;
+        let mut conditions = filter.conditions();
+        let views = [search.key_as, search.value_as];
+        let others = [
+            (!search.from.is_empty()).then(|| format!("since {}", filter.times.start())),
+            (!search.to.is_empty()).then(|| format!("until {}", filter.times.end())),
+            search
+                .offset
+                .map(|offset| format!("offset {offset} {:?}", search.order)),
+            form.cursor
+                .as_ref()
+                .map(|cursor| format!("cursor {cursor}")),
+            (views != [View::Auto; 2]).then(|| format!("views {views:?}")),
+            search.uncommitted.then(|| "uncommitted".to_owned()),
+        ];
+        conditions.extend(others.into_iter().flatten());
+        let job = form.cursor.as_ref().map_or(Job::Replay, |_| Job::Resend);
+        let place = Place::new(job, topic, target, &conditions);
+        cx.require(Operation::Read, Resource::group(place.as_str()))?;
+        Ok(Resend {
+            request,
+            form,
+            route: Route {
+                source: topic,
+                target,
+                keeps_dead_letter_headers: form.keep_headers,
+            },
+            place,
+        })
+    }
+
+    fn preview(&self) -> Result<Outcome, PageError> {
+        let cx = &self.request.cx;
+        if self.form.reset {
+            let (mut writer, _) = self.writer()?;
+            let reset = cx.console.block_on(writer.reset(&cx.admin()));
+            cx.console.block_on(writer.close())?;
+            reset?.map_err(write_error)?;
+        }
+        let offsets = cx.console.block_on(self.place.read(&cx.admin()))??;
+        let mut scan = self.scan(self.form.cursor.as_ref(), &offsets)?;
+        let mut outcome = Outcome {
+            has_place: !offsets.is_empty(),
+            ..Outcome::default()
         };
-    for _ in 0..MESSAGES_MAX {
-        let message = scan.next(deadline)?;
-        scan.require_complete()?;
-        let Some(message) = message else { break };
-        let copy = dead_letter::copy(
-            &message,
-            &request.topic,
-            form.destination.trim(),
-            form.keep_headers,
-        );
-        let copy = copy.map_err(PageError::bad_request)?;
-        check_destination(&request.cx, &copy.topic)?;
-        visit(copy)?;
+        let deadline = Instant::now() + PREVIEW_TIME;
+        for _ in 0..MESSAGES_MAX {
+            match self.next_copy(&mut scan, deadline, &mut outcome) {
+                Ok(Some(copy)) => *outcome.counts.entry(copy.topic).or_default() += 1,
+                stop => {
+                    outcome.problem = stop.err();
+                    break;
+                }
+            }
+        }
+        outcome.covered = scan.covered();
+        outcome.has_more = scan.unread() > 0;
+        Ok(outcome)
     }
-    Ok(())
-}
 
-fn preview(request: &TopicRequest, form: &ResendForm, scan: &mut Scan) -> Outcome {
-    let mut counts = BTreeMap::new();
-    let counted = for_each_copy(request, form, scan, |copy| {
-        *counts.entry(copy.topic).or_default() += 1;
-        Ok(())
-    });
-    let mut covered = scan.planned.clone();
-    let rest = scan.remaining();
-    for (partition, range) in &mut covered.0 {
-        range.end = rest.0.get(partition).map_or(range.end, |rest| rest.start);
+    fn send(&self) -> Result<Outcome, PageError> {
+        let TopicRequest { cx, topic, .. } = self.request;
+        let (mut writer, offsets) = self.writer()?;
+        let mut outcome = Outcome {
+            has_more: self.form.has_more,
+            ..Outcome::default()
+        };
+        outcome.problem = self
+            .send_previewed(&mut writer, &offsets, &mut outcome)
+            .err();
+        cx.console.block_on(writer.close())?;
+        let change = format!("re-send records of {topic} to {:?}", outcome.counts);
+        audit(cx, &format!("{change:.2048}"), outcome.problem.as_ref());
+        Ok(outcome)
     }
-    Outcome {
-        counts,
-        covered,
-        rest: rest.to_string(),
-        problem: counted.err(),
-    }
-}
 
-fn send(request: &TopicRequest, form: &ResendForm, scan: &mut Scan) -> Result<Outcome, PageError> {
-    let TopicRequest { cx, topic, .. } = request;
-    let producer = producer(cx)?;
-    let mut deliveries = Vec::new();
-    let queued = for_each_copy(request, form, scan, |copy| {
-        deliveries.push(
-            cx.console
-                .block_on(producer.send(copy))?
-                .map_err(PageError::bad_request)?,
-        );
-        Ok(())
-    });
-    // Unread offsets are no timeout once `MESSAGES_MAX` messages were sent: the previewed range can
-    // end with records that do not match.
-    let timed_out = scan.unread() > 0 && deliveries.len() < MESSAGES_MAX;
-    let unfinished = timed_out.then(|| PageError::unavailable("The time limit was reached."));
-    let mut outcome = Outcome {
-        problem: queued.err().or(unfinished),
-        rest: form.rest.clone(),
-        ..Outcome::default()
-    };
-    for delivery in deliveries {
-        match cx
-            .console
-            .block_on(delivery)
-            .and_then(|sent| sent.map_err(delivery_error))
-        {
-            Ok(sent) => *outcome.counts.entry(sent.partition.topic).or_default() += 1,
-            Err(error) => outcome.problem = Some(error),
+    fn send_previewed(
+        &self,
+        writer: &mut Writer,
+        offsets: &Offsets,
+        outcome: &mut Outcome,
+    ) -> Result<(), PageError> {
+        let TopicRequest { cx, topic, .. } = self.request;
+        let mut scan = self.scan(self.form.previewed.as_ref(), offsets)?;
+        let deadline = Instant::now() + SEND_TIME;
+        while scan.unread() > 0 {
+            if Instant::now() >= deadline {
+                return Err(PageError::unavailable("The time limit was reached."));
+            }
+            let mut batch = Vec::new();
+            let mut bytes = 0;
+            while bytes < TRANSACTION_BYTES_MAX
+                && let Some(copy) = self.next_copy(&mut scan, deadline, outcome)?
+            {
+                bytes += copy.size_bytes();
+                batch.push(copy);
+            }
+            let targets = Vec::from_iter(batch.iter().map(|copy| Arc::clone(&copy.topic)));
+            let passed = scan
+                .covered()
+                .0
+                .into_iter()
+                .filter(|(_, range)| !range.is_empty());
+            let passed = passed.map(|(partition, range)| {
+                (
+                    TopicPartition::new(topic.as_str(), partition),
+                    CommittedOffset::new(range.end),
+                )
+            });
+            let written = cx.console.block_on(async {
+                writer.send(batch).await?;
+                writer.commit(passed.collect()).await
+            });
+            written?.map_err(write_error)?;
+            for target in targets {
+                *outcome.counts.entry(target).or_default() += 1;
+            }
+        }
+        scan.require_complete()
+    }
+
+    /// Opens the search on the offsets of `cursor` that are after the place.
+    fn scan(&self, cursor: Option<&Cursor>, place: &Offsets) -> Result<Scan, PageError> {
+        let mut cursor = cursor.cloned().unwrap_or_else(|| {
+            let image = self.request.cx.image();
+            let partitions = image
+                .topic(self.route.source)
+                .into_iter()
+                .flat_map(|topic| &topic.partitions);
+            Cursor(
+                partitions
+                    .map(|(index, _)| (index.get(), 0..i64::MAX))
+                    .collect(),
+            )
+        });
+        for (partition, offset) in place {
+            if let Some(range) = cursor.0.get_mut(&partition.partition) {
+                range.start = range.start.max(offset.offset);
+            }
+        }
+        Scan::open(self.request, Some(&cursor), Order::Oldest)
+    }
+
+    fn writer(&self) -> Result<(Writer, Offsets), PageError> {
+        let cx = &self.request.cx;
+        cx.require(
+            Operation::Write,
+            Resource::transactional_id(self.place.as_str()),
+        )?;
+        let admin = cx.admin();
+        let opening = Writer::open(producer_config(cx), &admin, &self.place);
+        cx.console.block_on(opening)?.map_err(write_error)
+    }
+
+    /// Returns the copy of the next match, or `None` at the end or after `deadline`.
+    fn next_copy(
+        &self,
+        scan: &mut Scan,
+        deadline: Instant,
+        outcome: &mut Outcome,
+    ) -> Result<Option<ProducerRecord>, PageError> {
+        loop {
+            let message = scan.next_judged(deadline)?;
+            scan.require_complete()?;
+            let Some(message) = message else {
+                return Ok(None);
+            };
+            let record = message.record();
+            let reason = match self.route.copy(message.partition, &record) {
+                _ if message.is_unjudged => {
+                    "it cannot be decoded, so the search cannot judge it".to_owned()
+                }
+                Ok(copy) => {
+                    check_destination(&self.request.cx, &copy.topic)?;
+                    return Ok(Some(copy));
+                }
+                Err(error @ (CopyError::NoOrigin | CopyError::InternalOrigin(_))) => {
+                    format!("{error}. Enter a destination")
+                }
+                Err(error) => error.to_string(),
+            };
+            if !self.form.skip_invalid {
+                return Err(PageError::bad_request(format!(
+                    "Offset {} of partition {} cannot be sent: {reason}.",
+                    record.offset, message.partition
+                )));
+            }
+            outcome.skipped += 1;
         }
     }
-    let change = format!("re-send records of {topic} to {:?}", outcome.counts);
-    audit(cx, &format!("{change:.2048}"), outcome.problem.as_ref());
-    Ok(outcome)
+}
+
+fn write_error(error: WriteError) -> PageError {
+    match error {
+        WriteError::Place(error) => error.into(),
+        WriteError::Transaction(error @ TransactionError::Abortable(_)) => {
+            PageError::bad_request(format!("The other messages were not sent: {error}."))
+        }
+        WriteError::Transaction(error) => PageError::unavailable(format!(
+            "The re-send has stopped: {error}. Trying again repeats no message."
+        )),
+    }
 }

@@ -1,8 +1,10 @@
 //! A record as the message list shows it: decoded, indented and limited in size.
 
+use ottla_record_text::Part;
+
 use super::{
     cursor::Cursor,
-    decode::{Decoded, Decoder, Encoding, Part},
+    decode::{Decoded, Decoder, Encoding},
     merge::Message,
     search::View,
 };

@@ -32,7 +32,9 @@ pub(super) struct Scan {
     /// The offsets that the search covers without a cursor.
     pub(super) whole: Cursor,
     /// The offsets that this scan set out to read.
-    pub(super) planned: Cursor,
+    planned: Cursor,
+    /// The number of records that [`Scan::next`] has left out because they cannot be decoded.
+    pub(super) unjudged: u64,
     /// The partitions that could not be read, with their remaining offsets and the reason.
     failed: BTreeMap<i32, (Range<i64>, String)>,
 }
@@ -81,6 +83,7 @@ impl Scan {
             admin,
             filter,
             planned,
+            unjudged: 0,
             failed,
         })
     }
@@ -102,6 +105,16 @@ impl Scan {
     /// Returns the next match, or `None` at the end or after `deadline`. The deadline applies only
     /// once the scan has advanced, so that a sequence of requests always finishes.
     pub(super) fn next(&mut self, deadline: Instant) -> Result<Option<Message>, PageError> {
+        loop {
+            match self.next_judged(deadline)? {
+                Some(message) if message.is_unjudged => self.unjudged += 1,
+                next => return Ok(next),
+            }
+        }
+    }
+
+    /// Like [`Scan::next`], but also returns the records that the filter cannot judge.
+    pub(super) fn next_judged(&mut self, deadline: Instant) -> Result<Option<Message>, PageError> {
         loop {
             match self.merge.step() {
                 Step::Emit(message) => return Ok(Some(message)),
@@ -133,7 +146,8 @@ impl Scan {
         for (&Fetch { partition, .. }, result) in fetches.iter().zip(results) {
             let read = result.and_then(|fetched| {
                 Ok(self.merge.on_fetched(partition, &fetched, |record| {
-                    self.filter.matches(record, &mut self.decoder)
+                    self.filter
+                        .judge(record, |part| self.decoder.searchable(record, part))
                 })?)
             });
             match read.map_err(PageError::from) {
@@ -182,6 +196,16 @@ impl Scan {
                 .map(|(partition, (range, _))| (*partition, range.clone())),
         );
         cursor
+    }
+
+    /// Returns the offsets that a scan from the oldest record has passed.
+    pub(super) fn covered(&self) -> Cursor {
+        let mut covered = self.planned.clone();
+        let rest = self.remaining();
+        for (partition, range) in &mut covered.0 {
+            range.end = rest.0.get(partition).map_or(range.end, |rest| rest.start);
+        }
+        covered
     }
 
     /// Returns the cursor of the records that arrive after those of this scan.

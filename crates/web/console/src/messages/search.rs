@@ -18,7 +18,13 @@ use crate::{
 
 /// The names of the re-send form's fields. The URL of that page may have them in addition to the
 /// search parameters.
-const RESEND_FIELDS: [&str; 5] = ["cursor", "destination", "keep_headers", "confirmed", "rest"];
+const RESEND_FIELDS: [&str; 5] = [
+    "cursor",
+    "destination",
+    "keep_headers",
+    "skip_invalid",
+    "confirmed",
+];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

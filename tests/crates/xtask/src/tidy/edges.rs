@@ -201,7 +201,12 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("ottla-bench", &["client"]),
     ("ottla-schema", &["types"]),
-    ("ottla-search", &["records"]),
+    ("ottla-record-text", &["records", "schema"]),
+    ("ottla-search", &["records", "record-text"]),
+    (
+        "ottla-replay",
+        &["types", "records", "record-text", "client"],
+    ),
     (
         "ottla-registry",
         &["tasks", "budget", "ledger", "access", "schema", "client"],
@@ -209,8 +214,21 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-console",
         &[
-            "tasks", "budget", "ledger", "access", "schema", "client", "registry", "metadata",
-            "records", "search", "security", "stats", "text",
+            "tasks",
+            "budget",
+            "ledger",
+            "access",
+            "schema",
+            "client",
+            "registry",
+            "metadata",
+            "records",
+            "record-text",
+            "replay",
+            "search",
+            "security",
+            "stats",
+            "text",
         ],
     ),
     // Checks operation histories independently of the implementation.
@@ -322,6 +340,8 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-cli",
         &[
+            "record-text",
+            "replay",
             "types",
             "format",
             "records",

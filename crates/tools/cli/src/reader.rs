@@ -1,11 +1,19 @@
-//! A consumer that commits only the records that its caller has printed.
+//! A consumer that commits only the records that its caller has printed, and skips none in silence.
+
+pub(crate) mod gaps;
+mod printed;
+pub(crate) mod scan;
+pub(crate) mod stall;
 
 use std::time::Duration;
 
-use ottla_client::{Consumer, ConsumerError, ConsumerRecord, ErrorCode, Polled, RebalanceEvent};
+use ottla_client::{
+    Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, ErrorCode, OffsetReset, OffsetSpec,
+    Polled, RebalanceEvent,
+};
 use tokio::time::Instant;
 
-use super::progress::Printed;
+use self::printed::Printed;
 use crate::failure::{Exit, Failure, Outcome};
 
 /// Timeout of one poll, which bounds how late an idle timeout is detected.
@@ -20,6 +28,9 @@ pub(crate) struct Reader {
     printed: Printed,
     next_commit: Instant,
     commits: bool,
+    /// Where a partition without a committed offset starts. `None` leaves missing and invalid
+    /// offsets to the consumer's own policy.
+    start: Option<OffsetSpec>,
 }
 
 impl Reader {
@@ -30,11 +41,36 @@ impl Reader {
             printed: Printed::default(),
             next_commit: Instant::now() + COMMIT_INTERVAL,
             commits,
+            start: None,
         }
     }
 
+    /// Creates a reader that goes on at the log's start if its offset has been deleted, and says so.
+    pub(crate) fn reporting_gaps(
+        mut config: ConsumerConfig,
+        commits: bool,
+        start: OffsetSpec,
+    ) -> Outcome<Reader> {
+        config.auto_commit = None;
+        config.offset_reset = OffsetReset::None;
+        let consumer = Consumer::new(config).map_err(|error| Failure::usage(error.to_string()))?;
+        Ok(Reader {
+            start: Some(start),
+            ..Reader::new(consumer, commits)
+        })
+    }
+
     pub(crate) async fn poll(&mut self) -> Outcome<Polled> {
-        let polled = self.consumer.poll(POLL_TIMEOUT).await.map_err(failure)?;
+        let polled = loop {
+            match (self.consumer.poll(POLL_TIMEOUT).await, self.start) {
+                (Ok(polled), _) => break polled,
+                (Err(error), Some(start)) => {
+                    let resumed = gaps::resume(&mut self.consumer, error, start).await;
+                    resumed.map_err(failure)?;
+                }
+                (Err(error), None) => return Err(failure(error)),
+            }
+        };
         self.record_start_offsets(&polled.records);
         Ok(polled)
     }
