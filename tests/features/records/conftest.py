@@ -24,6 +24,6 @@ def there(request: pytest.FixtureRequest, binary: Path) -> Iterator[Site]:
     """A cluster whose first schema ids stand for other schemas."""
     with running(OttlaProcesses(binary, brokers=1, extra=_SETTINGS), request.session) as cluster:
         site = Site(cluster)
-        for size in range(1, 31):
+        for size in range(1, 61):
             site.register(f"other-{size}", {"type": "fixed", "name": "Other", "size": size})
         yield site

@@ -1,14 +1,17 @@
 """`ottla topic export` and `ottla topic import`."""
 
 import json
+import re
+import subprocess
 import time
 from pathlib import Path
 
 import pytest
-from confluent_kafka.schema_registry import SchemaReference, header_schema_id_serializer
+from confluent_kafka.schema_registry import Schema, SchemaReference, header_schema_id_serializer
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import SerializationContext
+from google.protobuf.wrappers_pb2 import StringValue
 from google.rpc.context.attribute_context_pb2 import AttributeContext
 
 from features.records.sites import Site
@@ -147,3 +150,47 @@ def test_a_killed_import_goes_on_without_repeating_a_record(
     there.cli.run("topic import", path)
     assert there.records(topic) == here.records(topic)
     assert librdkafka.topic_config(there.bootstrap, topic)["message.timestamp.type"] == "LogAppendTime"
+
+
+def _peak_kib(site: Site, line: str, *arguments: object) -> int:
+    """Runs a command, and returns its peak memory."""
+    peak = 0
+    with site.cli.start(line, *arguments, stdout=subprocess.DEVNULL) as running:
+        while running.poll() is None:
+            found = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{running.pid}/status").read_text())
+            peak = int(found[1]) if found else peak
+            time.sleep(0.02)
+    assert running.returncode == 0
+    return peak
+
+
+def _versions(site: Site, topic: str) -> list[bytes]:
+    """Registers three Avro and three Protobuf versions. Returns what precedes a record's one string."""
+    extras = [[{"name": f"x{n}", "type": "null", "default": None} for n in range(count)] for count in range(3)]
+    avro = [_record("Text", value="string") for _ in extras]
+    for schema, extra in zip(avro, extras, strict=True):
+        schema["fields"] += extra
+    prefixes = [site.register(f"{topic}-value", schema) + b"\x0e" for schema in avro]
+    for count in range(3):
+        fields = "".join(f"int32 x{n} = {n + 2};" for n in range(count))
+        text = f'syntax = "proto3"; package google.protobuf; message StringValue {{ string value = 1; {fields} }}'
+        prefixes.append(site.registry().register_schema("texts", Schema(text, "PROTOBUF")).to_bytes(5) + b"\0\x0a\x07")
+    return prefixes
+
+
+@pytest.mark.full
+def test_a_million_records_need_no_more_memory_than_a_quarter_of_them(here: Site, there: Site, tmp_path: Path) -> None:
+    peaks = []
+    for topic, count in (("quarter", 250_000), ("million", 1_000_000)):
+        prefixes = _versions(here, topic)
+        here.fill(topic, (dict(value=prefixes[n % 6] + b"%07d" % n, partition=n % 2) for n in range(count)), 2)
+        path = tmp_path / topic
+        peaks.append((_peak_kib(here, "topic export", topic, path), _peak_kib(there, "topic import", path)))
+    print("peak KiB of export and import:", peaks)
+    assert all(large < 1.25 * small for small, large in zip(*peaks, strict=True))
+    avro = AvroDeserializer(there.registry())
+    protobuf = ProtobufDeserializer(StringValue, schema_registry_client=there.registry())
+    context, values = SerializationContext("million", "value"), there.values("million")
+    assert len(values) == 1_000_000 and not {value[:5] for value in values} & {prefix[:5] for prefix in prefixes}
+    for n, value in zip([*range(0, 1_000_000, 2), *range(1, 1_000_000, 2)], values, strict=True):
+        assert (avro(value, context)["value"] if n % 6 < 3 else protobuf(value, context).value) == f"{n:07}"

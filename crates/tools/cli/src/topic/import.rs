@@ -16,7 +16,7 @@ use std::{
 
 use clap::Args;
 use futures::FutureExt as _;
-use ottla_client::{CommittedOffset, IsolationLevel, OffsetSpec, Topic, TopicPartition};
+use ottla_client::{CommittedOffset, IsolationLevel, OffsetSpec, TopicPartition};
 use ottla_replay::{Job, Offsets, Place, TRANSACTION_BYTES_MAX, Writer};
 use ottla_types::validate_topic_name;
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,7 @@ use self::{
 };
 use super::{
     archive::{Archive, Configs},
+    select::unknown_topic,
     transfer::{self, Counts, Extent, Selection, interrupted, query_offsets, resumable},
 };
 use crate::{
@@ -190,11 +191,7 @@ impl Import<'_> {
         let now_ms = wall_clock_ms();
         let mut opened = None;
         if self.target.exists() {
-            let (topic, _) = self
-                .target
-                .create(self.session, &Survey::default(), now_ms)
-                .await?;
-            let mut job = self.open_place(&topic, Deferred::new()).await?;
+            let mut job = self.open_place(Deferred::new()).await?;
             let extent = Extent::of(self.session, &job.partitions, None).await?;
             if job.state.records == self.archive.records && offset_count(&extent.ranges) == 0 {
                 // The topic was emptied after the import, so nothing can be repeated.
@@ -223,8 +220,8 @@ impl Import<'_> {
         let mut job = match opened {
             Some(job) => job,
             None => {
-                let (topic, deferred) = self.target.create(self.session, &survey, now_ms).await?;
-                self.open_place(&topic, deferred).await?
+                let deferred = self.target.create(self.session, &survey, now_ms).await?;
+                self.open_place(deferred).await?
             }
         };
         let header = &self.archive.header;
@@ -238,7 +235,11 @@ impl Import<'_> {
     }
 
     /// Stops any other run of this import, and reads how far it has got.
-    async fn open_place(&self, topic: &Topic, deferred: Deferred) -> Outcome<OpenJob> {
+    async fn open_place(&self, deferred: Deferred) -> Outcome<OpenJob> {
+        let metadata = self.session.admin.wait_for_leaders(self.topic).await?;
+        let topic = metadata
+            .topic(self.topic)
+            .ok_or_else(|| unknown_topic(self.topic))?;
         let selection = &self.arguments.selection;
         let mut conditions = selection.filters.conditions(selection.since)?;
         conditions.extend(

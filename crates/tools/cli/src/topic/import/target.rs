@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::{AdminError, ConfigChange, ConfigResource, ErrorCode, NewTopic, Topic};
+use ottla_client::{AdminError, ConfigChange, ConfigResource, ErrorCode, NewTopic};
 use ottla_config::{is_copied, is_durability_key, is_less_durable};
 
 use crate::{
@@ -218,14 +218,14 @@ impl Target {
         survey: &Survey,
         now_ms: i64,
     ) -> impl Iterator<Item = (&'static str, &'static str)> {
-        // A long import must not cross the limit for old records either.
-        const MARGIN_MS: i64 = 86_400_000;
+        // Records age during the import, so a new topic starts without a limit that is near.
+        let margin_ms = if self.exists() { 0 } else { 86_400_000 };
         let (oldest, newest) = survey.times.unwrap_or((now_ms, now_ms));
         let replaces = self.is("message.timestamp.type", "LogAppendTime");
         let distances = [
             (
                 "message.timestamp.before.max.ms",
-                now_ms.saturating_sub(oldest).saturating_add(MARGIN_MS),
+                now_ms.saturating_sub(oldest).saturating_add(margin_ms),
             ),
             (
                 "message.timestamp.after.max.ms",
@@ -241,13 +241,13 @@ impl Target {
     }
 
     /// Creates the topic if it is new, without the configs that would change or reject old records.
-    /// Returns its metadata and those configs.
+    /// Returns those configs.
     pub(super) async fn create(
         &self,
         session: &Session,
         survey: &Survey,
         now_ms: i64,
-    ) -> Outcome<(Topic, Deferred)> {
+    ) -> Outcome<Deferred> {
         let mut deferred = Deferred::new();
         if let Some(mut topic) = self.new.clone() {
             // Validation may have been turned on after the records were written.
@@ -266,12 +266,7 @@ impl Target {
             created
                 .map_err(|error| Failure::from(error).context(format!("create {}", self.name)))?;
         }
-        let metadata = session.admin.wait_for_leaders(&self.name).await?;
-        let topic = metadata.topic(&self.name).cloned();
-        Ok((
-            topic.ok_or_else(|| select::unknown_topic(&self.name))?,
-            deferred,
-        ))
+        Ok(deferred)
     }
 
     pub(super) async fn apply(&self, session: &Session, deferred: &Deferred) -> Outcome {
