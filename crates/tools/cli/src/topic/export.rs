@@ -3,7 +3,7 @@
 mod schemas;
 
 use std::{
-    io::{self, Write},
+    io::{self, IsTerminal as _, Write},
     path::{Path, PathBuf},
 };
 
@@ -67,6 +67,11 @@ pub(super) async fn run(
     connection: &Connection,
     arguments: &ExportArguments,
 ) -> Outcome {
+    let is_piped = arguments.file == Path::new("-");
+    if is_piped && io::stdout().is_terminal() {
+        let failure = Failure::usage("standard output is a terminal");
+        return Err(failure.hint("name a file. `ottla consume -o json` shows the records"));
+    }
     let registry = || Registry::new(&arguments.registry, connection);
     let schemas = if arguments.no_schemas {
         Schemas::File([].into())
@@ -83,7 +88,6 @@ pub(super) async fn run(
         counts: Counts::default(),
     };
     let mut signals = Signals::new()?;
-    let is_piped = arguments.file == Path::new("-");
     let schemas = tokio::select! {
         () = signals.next() => return Err(interrupted()),
         schemas = export.write_file() => schemas?,
