@@ -56,6 +56,8 @@ pub(crate) enum Decision {
     RecordCredentialCreation,
     /// One of several disks keeps its replicas if it returns at once with a new id.
     RecognizeRelabelledDisk,
+    /// A late repetition of a disk's failure report leaves alone the replicas that have changed since.
+    IgnoreLateDiskFailure,
 }
 
 impl Decision {
@@ -84,7 +86,8 @@ impl Decision {
             | Decision::RecordRollback
             | Decision::CutCloneFromOriginal
             | Decision::RecordCredentialCreation
-            | Decision::RecognizeRelabelledDisk => Level::V5,
+            | Decision::RecognizeRelabelledDisk
+            | Decision::IgnoreLateDiskFailure => Level::V5,
         }
     }
 }

@@ -56,20 +56,5 @@ pub enum ReplicaCondition {
     Writable,
 }
 
-impl ReplicaCondition {
-    /// Returns whether a report still applies if the partition epoch has changed since the broker
-    /// sent it.
-    pub(crate) fn outlasts_partition_epoch(self) -> bool {
-        match self {
-            // A disk has failed regardless of which partition state the broker has seen.
-            ReplicaCondition::Failed(_) => true,
-            ReplicaCondition::Found(_)
-            | ReplicaCondition::Lost
-            | ReplicaCondition::Full
-            | ReplicaCondition::Writable => false,
-        }
-    }
-}
-
 /// Partitions by topic, each with the partition epoch that the reporting broker saw.
 pub type ReportedReplicas = BTreeMap<TopicId, Vec<(PartitionIndex, PartitionEpoch)>>;

@@ -5,6 +5,8 @@
 //! * The command that takes a failed directory's replicas offline also removes the directory from
 //!   the broker's record. If the directory returns, the registration therefore shows that its logs
 //!   may be outdated (guarantee `stale-disks-detected`).
+//! * Only that command applies regardless of the partition epoch. A repetition may commit after a
+//!   replica was rebuilt on another disk, and would make the failed disk's log count again.
 //! * A replica is rebuilt only in a new leader epoch, which voids its acknowledgements (guarantee
 //!   `safe-reassignment`).
 
@@ -13,6 +15,7 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 use super::MetadataDelta;
+use crate::decision::Decision;
 use crate::elections::electable;
 use crate::partition::ReplicaEvent;
 use crate::{Outcome, Record, ReplicaCondition, ReportedReplicas};
@@ -32,7 +35,10 @@ impl MetadataDelta<'_> {
             Ok(broker) => broker.clone(),
             Err(error) => return Outcome::Refused(error),
         };
+        let mut outlasts_partition_epoch = false;
         if let ReplicaCondition::Failed(directory) = condition {
+            outlasts_partition_epoch = broker.directory_ids.contains(&directory)
+                || !Decision::IgnoreLateDiskFailure.applies_at(self.image.level());
             let mut without = broker.clone();
             without.directory_ids.retain(|id| *id != directory);
             if without != broker && !without.directory_ids.is_empty() {
@@ -55,8 +61,7 @@ impl MetadataDelta<'_> {
                 };
                 if self.image.partition(id).is_some_and(|record| {
                     record.replicas().contains(&broker_id)
-                        && (condition.outlasts_partition_epoch()
-                            || record.partition_epoch() == seen)
+                        && (outlasts_partition_epoch || record.partition_epoch() == seen)
                 }) {
                     let event = ReplicaEvent::DiskReported {
                         broker: &broker,

@@ -179,6 +179,28 @@ fn a_failed_disk_affects_its_replicas_which_are_rebuilt_in_a_new_epoch() {
 }
 
 #[test]
+fn from_level_5_a_late_failure_report_spares_a_replica_that_was_rebuilt() {
+    for level in [Level::V4, Level::V5] {
+        let mut rig = Rig::new();
+        rig.world.apply(Command::Migrate { level });
+        rig.start(&[A, B]);
+        let failure = rig.command(Failed(B), rig.shared);
+        rig.world.fence(3);
+        rig.world.apply(failure.clone());
+        assert!(
+            rig.world.record(rig.shared).is_offline_on(ONE),
+            "the first report applies in any partition epoch"
+        );
+        assert!(!rig.report(Lost, rig.shared));
+        rig.world.apply(failure);
+        assert!(rig.report(Failed(B), rig.only), "a current report applies");
+        rig.start(&[B]);
+        let accepts_outdated_log = !rig.report(Found(B), rig.shared);
+        assert_eq!(accepts_outdated_log, level < Level::V5);
+    }
+}
+
+#[test]
 fn the_last_copy_waits_for_its_disk_through_restarts_and_is_elected_cleanly() {
     for fails_first in [false, true] {
         let mut rig = Rig::new();

@@ -1,6 +1,6 @@
 //! Broker 1 loses one of its two disks.
 
-use ottla_metadata::Outcome;
+use ottla_metadata::{Command, Outcome, ReplicaCondition};
 use ottla_sim::{Cluster, Disk, Feature, Scenario};
 use ottla_storage::testing::Faults;
 use ottla_types::{BrokerId, PartitionId};
@@ -110,6 +110,36 @@ fn replicas_of_a_failed_disk_are_rebuilt_on_another_and_the_old_copies_become_st
         assert_eq!(cluster.consume(shared), ["first", "second", "third"]);
         assert_eq!(cluster.consume(only), ["first"]);
         assert_eq!(stray_topics(cluster), ["shared"]);
+    });
+}
+
+#[test]
+fn a_failure_report_that_commits_again_after_the_rebuild_does_not_revive_the_old_copy() {
+    two_disks().run(|cluster| {
+        let id = create_on(cluster, 1, "rebuilt", &[2, 1]);
+        let broker = &cluster.image().brokers[&BrokerId(1)];
+        let seen = vec![(id.partition, cluster.record(id).partition_epoch())];
+        let late_report = Command::ReportReplicas {
+            broker_id: broker.broker_id,
+            broker_epoch: broker.epoch,
+            condition: ReplicaCondition::Failed(broker.directory_ids[1]),
+            replicas: [(id.topic_id, seen)].into(),
+        };
+        cluster.fail_disk(1, 1);
+        cluster.produce(id, "second");
+        wait_for_rebuild(cluster, id);
+        assert_eq!(cluster.execute(late_report), Outcome::Done);
+        cluster.cut_power(1);
+        cluster.repair_disk(1, 1);
+        cluster.start(1);
+        cluster.wait_in_sync(id);
+        assert!(is_on(cluster, 0, id));
+        assert!(
+            cluster.has_file(1, "/disk1/rebuilt-0."),
+            "the old copy is kept"
+        );
+        cluster.elect(id, 1);
+        assert_eq!(cluster.consume(id), ["first", "second"]);
     });
 }
 
