@@ -32,7 +32,7 @@ mod partition_limit;
 mod partitions;
 mod quorum;
 mod reassignments;
-mod remote;
+pub(crate) mod remote;
 mod replica_reports;
 mod rollbacks;
 mod scram;

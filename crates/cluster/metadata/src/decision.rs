@@ -58,6 +58,8 @@ pub(crate) enum Decision {
     RecognizeRelabelledDisk,
     /// A late repetition of a disk's failure report leaves alone the replicas that have changed since.
     IgnoreLateDiskFailure,
+    /// After a quorum recovery, leaders look for lost uploads even if the survivor knew no bucket.
+    DoubtUploadsToUnknownBucket,
 }
 
 impl Decision {
@@ -87,7 +89,8 @@ impl Decision {
             | Decision::CutCloneFromOriginal
             | Decision::RecordCredentialCreation
             | Decision::RecognizeRelabelledDisk
-            | Decision::IgnoreLateDiskFailure => Level::V5,
+            | Decision::IgnoreLateDiskFailure
+            | Decision::DoubtUploadsToUnknownBucket => Level::V5,
         }
     }
 }

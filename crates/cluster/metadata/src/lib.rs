@@ -53,6 +53,7 @@ mod tombstones;
 
 pub use apply::group_configs::GROUP_CONFIG_OWNER;
 pub use apply::memory_limits::{Growth, NODE_MEMORY};
+pub use apply::remote::HAS_BUCKET;
 pub use apply::{Applied, ClusterState, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK};
 pub use broker::{BrokerRecord, DirectoryEpoch, Endpoint, Registration, SecurityProtocol};
 pub use catch_up::{Backlog, CatchUp};

@@ -16,7 +16,7 @@ use ottla_broker::{
 use ottla_bucket::{Bucket, testing::MemoryStore};
 use ottla_controller_client::{RequestId, Subject};
 use ottla_coordinator::{Coordinator, StateTopic, transaction::TxnCoordinator};
-use ottla_metadata::{Image, InternalTopicSpec, sessions::Beat};
+use ottla_metadata::{HAS_BUCKET, Image, InternalTopicSpec, sessions::Beat};
 use ottla_storage::PRODUCER_BYTES;
 use ottla_types::{BrokerId, MonotonicMs, PartitionId, WallClockMs};
 
@@ -400,6 +400,11 @@ fn config(id: BrokerId, disks: &[Disk], params: &Params) -> BrokerConfig {
         config
             .declared_configs
             .insert("min.insync.replicas".to_owned(), params.min_isr.to_string());
+    }
+    if params.bucket.is_some() {
+        config
+            .declared_configs
+            .insert(HAS_BUCKET.to_owned(), true.to_string());
     }
     if let Some(bucket) = params.bucket.filter(|bucket| bucket.backup_ms > 0) {
         config.declared_configs.insert(

@@ -12,7 +12,7 @@ use ottla_config::{
     BACKUP_RETENTION_MS, ClusterFacts, ConfigEntry, ConfigSource, ConfigSynonym, SafetyKey,
     ServerConfig, TopicConfig,
 };
-use ottla_metadata::{ConfigResource, Image, NODE_MEMORY};
+use ottla_metadata::{ConfigResource, HAS_BUCKET, Image, NODE_MEMORY};
 use ottla_types::BrokerId;
 
 use super::authorizers::HAS_AUTHORIZER;
@@ -301,6 +301,13 @@ pub(crate) fn declared_configs(server: &ServerConfig) -> Configs {
     configs.insert(HAS_AUTHORIZER.to_owned(), has_authorizer.to_string());
     let memory = server.memory_bytes;
     configs.extend(memory.map(|bytes| (NODE_MEMORY.to_owned(), bytes.to_string())));
+    if server
+        .remote
+        .as_ref()
+        .is_some_and(|remote| remote.is_writable)
+    {
+        configs.insert(HAS_BUCKET.to_owned(), true.to_string());
+    }
     if let Some(remote) = &server.remote
         && remote.backup_interval_ms.is_some()
     {
@@ -310,4 +317,21 @@ pub(crate) fn declared_configs(server: &ServerConfig) -> Configs {
         );
     }
     configs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::BrokerConfig;
+
+    #[test]
+    fn a_broker_publishes_only_a_bucket_that_it_may_write_to() {
+        let has_bucket = |overrides: &[&str]| {
+            let config = BrokerConfig::for_tests(BrokerId(1), "/data".into(), overrides);
+            declared_configs(&config.server).contains_key(HAS_BUCKET)
+        };
+        assert!(has_bucket(&["ottla.remote.storage.url=file:///bucket"]));
+        assert!(!has_bucket(&["ottla.restore.url=file:///bucket"]));
+        assert!(!has_bucket(&[]));
+    }
 }

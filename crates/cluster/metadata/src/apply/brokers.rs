@@ -243,6 +243,7 @@ impl MetadataDelta<'_> {
                 unfenced.directory_epoch.recorded = Some(broker_epoch);
             }
             self.emit(Record::Broker(unfenced));
+            self.mark_remote_logs_outdated_on(broker_id);
         }
         // The broker requested unfencing over its heartbeat stream, so it is live.
         let mut live = live.clone();

@@ -12,10 +12,15 @@ use uuid::Uuid;
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use super::MetadataDelta;
+use crate::decision::Decision;
 use crate::partition::{Event, InheritEvent};
 use crate::{
-    CommandError, CreateTopic, Outcome, Record, RemoteCommand, RemoteLog, RestoreSource, Restored,
+    CommandError, ConfigResource, CreateTopic, Outcome, Record, RemoteCommand, RemoteLog,
+    RestoreSource, Restored, RollbackCause,
 };
+
+/// The key that a broker publishes with its static config if it is configured to write to a bucket.
+pub const HAS_BUCKET: &str = "ottla.has.bucket";
 
 impl MetadataDelta<'_> {
     pub(super) fn change_remote(
@@ -111,7 +116,33 @@ impl MetadataDelta<'_> {
         }
         let partitions = self.image.partitions().map(|(id, _)| id);
         let uploaded = self.image.all_remote_logs().map(|(id, _)| id);
-        for id in BTreeSet::from_iter(partitions.chain(uploaded)) {
+        self.mark_outdated(BTreeSet::from_iter(partitions.chain(uploaded)));
+    }
+
+    /// Does the same for a broker's partitions that have yet to find a leader after the recovery, if
+    /// that broker has a bucket. The survivor may have missed the bucket's first use, and then has
+    /// marked nothing. Call this before the broker can be elected.
+    pub(super) fn mark_remote_logs_outdated_on(&mut self, broker_id: BrokerId) {
+        let image = &*self.image;
+        let file = image.configs_of(&ConfigResource::BrokerFile(broker_id));
+        let cause = image.last_rollback().map(|rollback| rollback.cause);
+        if !Decision::DoubtUploadsToUnknownBucket.applies_at(image.level())
+            || cause != Some(RollbackCause::QuorumRecovery)
+            || !file.is_some_and(|file| file.contains_key(HAS_BUCKET))
+        {
+            return;
+        }
+        // A recovery empties every ISR and ELR.
+        let unmarked = image.partitions_of(broker_id).filter(|(id, record)| {
+            record.isr().is_empty()
+                && record.elr().is_empty()
+                && !image.remote_log(*id).is_some_and(|log| log.may_be_outdated)
+        });
+        self.mark_outdated(unmarked.map(|(id, _)| id).collect());
+    }
+
+    fn mark_outdated(&mut self, partitions: BTreeSet<PartitionId>) {
+        for id in partitions {
             let mut log = self.image.remote_log(id).unwrap_or_default();
             log.may_be_outdated = true;
             self.emit(Record::RemoteLog { id, log });

@@ -2,11 +2,15 @@
 
 use uuid::Uuid;
 
-use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId, WallClockMs};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Level, Offset, PartitionId, WallClockMs};
 
 use super::balancer::finalize;
+use super::quorum::{recover, report};
 use super::world::{World, new_topic, part, topic_id};
-use crate::{Command, Image, ObjectId, Outcome, PointId, RemoteCommand, RemoteLog, RestoreSource};
+use crate::{
+    AlterConfigOp, Command, ConfigResource, HAS_BUCKET, Image, ObjectId, Outcome, PointId,
+    RemoteCommand, RemoteLog, RestoreSource,
+};
 
 fn accepts(world: &mut World, command: RemoteCommand) -> bool {
     !matches!(world.apply(Command::Remote(command)), Outcome::Refused(_))
@@ -157,4 +161,51 @@ fn a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
         (Some(BrokerId(3)), vec![BrokerId(3)])
     );
     assert!(record.restoring().is_none() && record.leader_epoch().get() > 7);
+}
+
+/// Returns one broker with one partition, after a quorum recovery that knows no bucket.
+fn recovered_without_bucket(level: Level) -> (World, PartitionId) {
+    let mut world = World::with_brokers(1);
+    world.apply(Command::Migrate { level });
+    world.fence(1);
+    world.start(1);
+    let id = world.create_on(1, &[1]);
+    recover(&mut world, 1);
+    (world, id)
+}
+
+/// Starts broker 1 with a bucket, and returns whether it must look there for lost uploads.
+fn start_with_bucket(world: &mut World, id: PartitionId) -> bool {
+    let has_bucket = [(HAS_BUCKET, AlterConfigOp::Set("true".to_owned()))];
+    let file = ConfigResource::BrokerFile(BrokerId(1));
+    world.alter(file, &has_bucket).unwrap();
+    world.start(1);
+    let log = world.state.image().remote_log(id);
+    log.is_some_and(|log| log.may_be_outdated)
+}
+
+#[test]
+fn from_level_5_a_recovery_that_knows_no_bucket_doubts_the_uploads_of_a_broker_with_one() {
+    for level in [Level::V4, Level::V5] {
+        let (mut world, id) = recovered_without_bucket(level);
+        assert_eq!(start_with_bucket(&mut world, id), level == Level::V5);
+    }
+}
+
+#[test]
+fn no_leader_waits_for_a_bucket_that_is_added_after_a_recovery() {
+    let (mut world, id) = recovered_without_bucket(Level::V5);
+    world.start(1);
+    report(&mut world, 1, id, Some(0), 10);
+    assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
+    world.fence(1);
+    assert!(!start_with_bucket(&mut world, id));
+}
+
+#[test]
+fn no_leader_of_a_clone_waits_for_a_bucket() {
+    let (mut world, id) = recovered_without_bucket(Level::V5);
+    world.state.detach(Some("c"));
+    world.folded = world.state.image().clone();
+    assert!(!start_with_bucket(&mut world, id));
 }

@@ -1,5 +1,7 @@
 //! Tiering and backups within one cluster.
 
+use ottla_broker::FetchError;
+use ottla_metadata::HAS_BUCKET;
 use ottla_mutants::Mutant;
 use ottla_sim::{Cluster, Fault, FaultKind, Feature, SECOND, Scenario};
 use ottla_types::{Offset, PartitionId};
@@ -64,6 +66,41 @@ fn a_leader_finds_and_keeps_the_uploads_that_a_recovered_quorum_has_missed() {
             }
             cluster.run_for(10 * SECOND);
             assert_eq!(cluster.consume(id).len(), 18);
+        });
+}
+
+#[test]
+fn a_leader_waits_for_its_uploads_although_the_recovered_quorum_has_never_seen_the_bucket() {
+    Scenario::default()
+        .with(Feature::Bucket)
+        .configure(|config| {
+            config.server.remote.as_mut().unwrap().is_writable = false;
+            config.declared_configs.remove(HAS_BUCKET);
+        })
+        .run(|cluster| {
+            let id = cluster.partition();
+            assert_eq!(cluster.image().bucket, None);
+            cluster.detach_controller();
+            for broker in 1..=3 {
+                cluster.stop(broker);
+                cluster.configure(broker, |_| {});
+                cluster.start(broker);
+                cluster.wait_in_sync(id);
+            }
+            cluster.produce_many(id, 18);
+            wait_for_local_retention(cluster, id);
+            cluster.recover_quorum();
+            assert_eq!(cluster.image().bucket, None);
+            for broker in 1..=3 {
+                cluster.inject(Fault::new(FaultKind::CutBucket, broker, 8 * SECOND));
+            }
+            let leader = cluster.wait_for_leader(id);
+            // This error would make a consumer skip the records in the bucket.
+            let fetched = cluster.fetch(leader, id, 0);
+            assert!(!matches!(fetched, Err(FetchError::OffsetOutOfRange { .. })));
+            cluster.run_for(12 * SECOND);
+            assert_eq!(cluster.consume(id).len(), 18);
+            assert_eq!(cluster.produce(id, "next"), 18);
         });
 }
 
