@@ -88,13 +88,13 @@ def test_a_console_session_ends_on_logout_or_when_its_password_changes(secured: 
 
 def test_a_resend_needs_the_permissions_of_a_replay(secured: Secured) -> None:
     site = secured.user("resender", "read,write")
-    query = dict(cursor="0:0-1", destination="orders", q="no record has this")
-    assert site.get("topics/orders/resend", **query).status == 403
+    path = "topics/orders/resend?q=no+record+has+this"
+    confirmation = dict(cursor="0:0-1", destination="orders", confirmed="true")
+    assert site.get(path).status == 403
     secured.admin.run("acl add resender read --group ottla- --prefixed")
-    assert site.get("topics/orders/resend", **query).status == 200
-    assert site.post("topics/orders/resend", **query, confirmed="true").status == 403
+    assert site.get(path).status == 200 and site.post(path, **confirmation).status == 403
     secured.admin.run("acl add resender write --transactional-id ottla- --prefixed")
-    assert site.post("topics/orders/resend", **query, confirmed="true").status == 200
+    assert site.post(path, **confirmation).status == 200
 
 
 def test_acls_apply_to_console_users_and_their_changes_are_audited(secured: Secured) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from confluent_kafka.schema_registry import Schema
 
 from features.records.sites import Site
 from harness.ottla import OttlaProcesses
@@ -24,6 +25,7 @@ def there(request: pytest.FixtureRequest, binary: Path) -> Iterator[Site]:
     """A cluster whose first schema ids stand for other schemas."""
     with running(OttlaProcesses(binary, brokers=1, extra=_SETTINGS), request.session) as cluster:
         site = Site(cluster)
+        registry = site.registry()
         for size in range(1, 61):
-            site.register(f"other-{size}", {"type": "fixed", "name": "Other", "size": size})
+            registry.register_schema(f"other-{size}", Schema(f'{{"type":"fixed","name":"F","size":{size}}}', "AVRO"))
         yield site

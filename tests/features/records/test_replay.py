@@ -52,6 +52,7 @@ def test_a_run_ends_where_the_source_ended_and_says_what_was_deleted(here: Site)
     contains(done.all, ["missed 2 offsets (3 to 4)", "replayed 1 record"], str(done))
 
 
+@pytest.mark.full
 def test_a_record_that_is_too_new_for_an_age_waits_for_a_later_run(here: Site) -> None:
     here.fill("due", [])
     now = int(time.time() * 1000)

@@ -52,10 +52,11 @@ pub(super) struct ResendForm {
     /// Whether to leave out messages that cannot be decoded for the search, or cannot be sent.
     skip_invalid: bool,
     confirmed: bool,
-    /// The offsets that the confirmed preview has read.
-    previewed: Option<Cursor>,
-    /// Whether the search has offsets after the previewed ones.
-    has_more: bool,
+    /// The offsets of this step: those of the confirmed preview, or the `rest` of the step before.
+    /// Unlike `cursor`, they do not change the place.
+    step: Option<Cursor>,
+    /// The offsets that did not fit into the confirmed preview.
+    rest: String,
     /// Whether to forget what was sent before.
     reset: bool,
 }
@@ -76,9 +77,9 @@ struct Outcome {
     /// How many messages would be sent, or were committed, for each topic.
     counts: BTreeMap<Arc<str>, usize>,
     skipped: u64,
-    /// The offsets that were read, and whether the search has more.
+    /// The offsets that the preview has read. `rest` is the cursor of the offsets after them.
     covered: Cursor,
-    has_more: bool,
+    rest: String,
     /// Whether an earlier re-send or replay has passed offsets of this search.
     has_place: bool,
     problem: Option<PageError>,
@@ -89,8 +90,8 @@ pub(super) async fn page(
     request: TopicRequest,
     Form(mut form): Form<ResendForm>,
 ) -> Result<Response, PageError> {
-    form.previewed = form.previewed.or_else(|| form.cursor.clone());
-    form.confirmed &= method == Method::POST && form.previewed.is_some();
+    form.step = form.step.or_else(|| form.cursor.clone());
+    form.confirmed &= method == Method::POST && form.step.is_some();
     form.reset &= method == Method::POST;
     let cx = request.cx.clone();
     let respond = move || {
@@ -167,7 +168,7 @@ impl<'a> Resend<'a> {
             reset?.map_err(write_error)?;
         }
         let offsets = cx.console.block_on(self.place.read(&cx.admin()))??;
-        let mut scan = self.scan(self.form.cursor.as_ref(), &offsets)?;
+        let mut scan = self.scan(&offsets)?;
         let mut outcome = Outcome {
             has_place: !offsets.is_empty(),
             ..Outcome::default()
@@ -183,7 +184,7 @@ impl<'a> Resend<'a> {
             }
         }
         outcome.covered = scan.covered();
-        outcome.has_more = scan.unread() > 0;
+        outcome.rest = scan.remaining().to_string();
         Ok(outcome)
     }
 
@@ -191,7 +192,7 @@ impl<'a> Resend<'a> {
         let TopicRequest { cx, topic, .. } = self.request;
         let (mut writer, offsets) = self.writer()?;
         let mut outcome = Outcome {
-            has_more: self.form.has_more,
+            rest: self.form.rest.clone(),
             ..Outcome::default()
         };
         outcome.problem = self
@@ -210,7 +211,7 @@ impl<'a> Resend<'a> {
         outcome: &mut Outcome,
     ) -> Result<(), PageError> {
         let TopicRequest { cx, topic, .. } = self.request;
-        let mut scan = self.scan(self.form.previewed.as_ref(), offsets)?;
+        let mut scan = self.scan(offsets)?;
         let deadline = Instant::now() + SEND_TIME;
         while scan.unread() > 0 {
             if Instant::now() >= deadline {
@@ -248,9 +249,9 @@ impl<'a> Resend<'a> {
         scan.require_complete()
     }
 
-    /// Opens the search on the offsets of `cursor` that are after the place.
-    fn scan(&self, cursor: Option<&Cursor>, place: &Offsets) -> Result<Scan, PageError> {
-        let mut cursor = cursor.cloned().unwrap_or_else(|| {
+    /// Opens the search on the offsets of this step that are after the place.
+    fn scan(&self, place: &Offsets) -> Result<Scan, PageError> {
+        let mut cursor = self.form.step.clone().unwrap_or_else(|| {
             let image = self.request.cx.image();
             let partitions = image
                 .topic(self.route.source)
