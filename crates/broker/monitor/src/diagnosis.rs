@@ -33,6 +33,14 @@ pub(crate) use self::{
     uncommitted::unconsumed,
 };
 
+/// These groups have no consumers. The rules would blame them for the errors of any other command,
+/// which has the same client id.
+const PLACE_PREFIXES: [&str; 3] = [
+    ottla_types::REPLAY_GROUP_PREFIX,
+    "ottla-resend-",
+    "ottla-import-",
+];
+
 /// The rules in the order of precedence. A cause comes before the causes that it can look like: a
 /// consumer that is evicted in every poll also rebalances, and also starts at the same record.
 const RULES: &[fn(&Evidence<'_>) -> Option<Diagnosis>] = &[
@@ -62,6 +70,15 @@ const RULES: &[fn(&Evidence<'_>) -> Option<Diagnosis>] = &[
 /// Returns the first cause for which the group is stuck, or else the first warning, or else whether
 /// it is healthy. Returns `None` for a group that does not exist and that no client tries to join.
 pub(crate) fn diagnose(evidence: &Evidence<'_>) -> Option<Diagnosis> {
+    if PLACE_PREFIXES
+        .iter()
+        .any(|prefix| evidence.group_id.starts_with(prefix))
+    {
+        let summary = "The group only holds the place of a replay or an import.";
+        return evidence
+            .group
+            .map(|_| Diagnosis::new(GroupStatus::Idle, summary.to_owned()));
+    }
     let mut warning = None;
     for found in RULES.iter().filter_map(|rule| rule(evidence)) {
         if found.status == GroupStatus::Stuck {
