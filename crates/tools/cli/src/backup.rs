@@ -165,7 +165,10 @@ pub(crate) async fn run(arguments: BackupArguments, read: ReadBucket) -> Outcome
 
 fn show_list(report: &BucketReport, topic: Option<&str>, format: Format) -> Outcome {
     if let Some(topic) = topic
-        && report.points.iter().all(|it| it.partitions.is_empty())
+        && report
+            .points
+            .iter()
+            .all(|point| point.partitions.is_empty())
     {
         return Err(Failure::not_found(format!(
             "no restore point has a topic {topic}"

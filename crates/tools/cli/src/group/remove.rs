@@ -148,7 +148,10 @@ pub(crate) async fn offsets(session: &Session, arguments: &DeleteOffsetsArgument
         report.add_detailed(partition.to_string(), "offset deleted", result);
     }
     for slice in &arguments.slices {
-        if !partitions.iter().any(|it| *it.topic == *slice.topic) {
+        if !partitions
+            .iter()
+            .any(|partition| *partition.topic == *slice.topic)
+        {
             let failure = Failure::not_found(format!("{group} has no offsets for this topic"));
             report.add(&slice.topic, "", Err(failure));
         }

@@ -27,7 +27,8 @@ pub(super) fn made_absolute(
         PROVIDER_PATH.replace_all(value, replace).into_owned()
     };
     let entries = entries.into_iter();
-    let given = Properties::from_iter(entries.map(|it| (it.key, it.value.trim().to_owned())));
+    let given =
+        Properties::from_iter(entries.map(|entry| (entry.key, entry.value.trim().to_owned())));
     let mut changed = BTreeMap::new();
     for (key, value) in given.iter() {
         let new = with_absolute_providers(value);
