@@ -174,8 +174,11 @@ def test_records_are_decoded_and_produced_with_their_registered_schemas(
     assert rejected.status == 400 and '{"id":"x"}' in rejected.texts("textarea")
     assert rejected.submit("Produce", value=f'{{"id":{_BIG}}}').status == 200
     assert values(site.get(f"topics/{kind}/messages", value_as="hex"))[0].split() == ["hex", framed.hex()]
-    assert download(site, kind)[0]["value_schema"]["id"] == schema_id
     assert "could not judge them: 1 " in site.get(f"topics/{kind}/messages", field="id=1").text
+    with pytest.raises(requests.RequestException):
+        download(site, kind, field="id")
+    lines = download(site, kind, field="id", skip_invalid="true")
+    assert [(line["offset"], line["value_schema"]["id"]) for line in lines] == [(0, schema_id), (2, schema_id)]
 
 
 @pytest.mark.quick
@@ -233,6 +236,15 @@ def test_a_resend_and_a_replay_share_their_place(shared_cluster: OttlaProcesses,
     assert shared_cluster.cli.json(replay)["records"] == 0
     assert search(site, "sink", order="oldest") == ["1", "2"]
     assert "2 messages to sink" in preview.submit("Start from the beginning").text
+
+
+def test_a_resend_stops_before_a_rejected_message_or_leaves_it_out(shared_cluster: OttlaProcesses, site: Site) -> None:
+    fill(shared_cluster, "sizes", [dict(value=value) for value in ("a", "b", 1000 * "x", "c")])
+    topics.create(shared_cluster.bootstrap, "narrow", 1, {"max.message.bytes": "500"})
+    stopped = site.get("topics/sizes/resend", destination="narrow").submit("Send these messages")
+    assert stopped.status == 400 and "Offset 2 of partition 0" in stopped.text and "2 messages to" in stopped.text
+    done = site.get("topics/sizes/resend", destination="narrow", skip_invalid="true").submit("Send these messages")
+    assert "1 left out" in done.text and search(site, "narrow", order="oldest") == ["a", "b", "c"]
 
 
 def test_a_large_resend_continues_where_it_stopped(shared_cluster: OttlaProcesses, site: Site) -> None:

@@ -115,6 +115,7 @@ def test_an_import_that_is_refused_changes_nothing(here: Site, there: Site, tmp_
         assert message in there.cli.run("topic import", damaged, code=1).err
     expiring = ("topic import", path, "--config", "retention.ms=30d")
     contains(there.cli.run(*expiring, code=1).err, ["expire at once", "2020-01-01"], "old records")
+    assert "--compression" in there.cli.run("topic import", path, "-c", "max.message.bytes=5", code=1).err
     assert not there.exists("old") and "old-value" not in there.registry().get_subjects()
 
     there.fill("used", [dict(value="mine")], retention_ms="-1")
@@ -131,10 +132,11 @@ def test_an_export_takes_filters_and_needs_the_registry_only_for_records_with_id
     no_registry = ("--schema-registry", "http://127.0.0.1:1")
     done = here.cli.run("topic export some - --key k1 --since 4h", *no_registry)
     assert [json.loads(line).get("value") for line in done.out.splitlines()] == [None, "1", "3", None]
-    here.send("some", [dict(value=(1 << 40).to_bytes(8))])
+    here.send("some", 7 * [dict(value=(1 << 40).to_bytes(8))])
     assert "--no-schemas" in here.cli.run("topic export some", tmp_path / "file", *no_registry, code=1).err
+    assert "the right registry" in here.cli.run("topic export some", tmp_path / "file", code=1).err
     assert not list(tmp_path.iterdir())
-    assert here.cli.json("topic export some", tmp_path / "file", "--no-schemas", *no_registry)["records"] == 7
+    assert here.cli.json("topic export some", tmp_path / "file", "--no-schemas", *no_registry)["records"] == 13
 
 
 @pytest.mark.parametrize("kills", [2, pytest.param(10, marks=pytest.mark.full)])

@@ -9,6 +9,7 @@ from features.records.sites import Site
 from harness.assertions import contains
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
+from harness.waiting import until
 
 
 def _letter(value: str, topic: str, partition: int = 0, **headers: str) -> dict[str, object]:
@@ -33,15 +34,28 @@ def test_dead_letters_return_to_their_origin_once(here: Site) -> None:
     assert here.cli.json(*replay)["records"] == 3
 
 
-def test_the_place_does_not_pass_a_record_that_was_not_delivered(here: Site) -> None:
+def test_a_replay_stops_right_before_a_record_that_it_cannot_send(here: Site) -> None:
     here.fill("small", [], max_message_bytes="500")
-    here.fill("small-dlq", [_letter("a", "small"), dict(value="no origin"), _letter(1000 * "b", "small")])
-    stopped = here.cli.run("topic replay small-dlq", code=1)
-    contains(stopped.all, ["replayed 1 record", "small-dlq-0 offset 1 cannot be sent"], str(stopped))
-    assert "MESSAGE_TOO_LARGE" in here.cli.run("topic replay small-dlq --skip-invalid", code=1).err
-    here.cli.run("config set topic/small max.message.bytes=5000")
-    report = here.cli.json("topic replay small-dlq --skip-invalid")
-    assert (report["records"], report["skipped"]) == (1, 1) and here.values("small") == [b"a", 1000 * b"b"]
+    values = [str(n).ljust(1000 if n in (11, 14, 19) else 1).encode() for n in range(20)]
+    here.fill("small-dlq", [dict(value=value) if value == b"2" else _letter(value, "small") for value in values])
+    replay = "topic replay small-dlq"
+    stopped = here.cli.run(replay, code=1)
+    contains(stopped.all, ["replayed 2 records", "small-dlq-0 offset 2 cannot be sent"], str(stopped))
+    place = here.cli.json(replay, code=1)["place"]
+    here.cli.run("group reset-offsets", place, "--topic", "small-dlq", "--to-offset", 3, "--execute")
+    stopped = here.cli.run(replay, code=1)
+    contains(stopped.all, ["replayed 8 records", "offset 11 cannot be sent", "MESSAGE_TOO_LARGE"], str(stopped))
+    report = here.cli.json(replay, "--skip-invalid")
+    assert (report["records"], report["skipped"], report["read"][0]["next"]) == (6, 3, 20)
+    assert here.values("small") == [value for value in values if len(value) < 1000 and value != b"2"]
+    assert here.cli.json(replay)["skipped"] == 0
+
+
+def test_a_place_is_not_blamed_for_the_errors_of_other_commands(here: Site) -> None:
+    here.fill("blameless", [dict(value="v")])
+    place = here.cli.json("topic replay blameless --to blameless")["place"]
+    here.cli.run("topic replay blameless --to missing", code=3)
+    until("the diagnosis", 30, lambda: "only holds the place" in here.cli.run("group describe", place).out, 0.5)
 
 
 def test_a_run_ends_where_the_source_ended_and_says_what_was_deleted(here: Site) -> None:

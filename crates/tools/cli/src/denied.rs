@@ -79,6 +79,11 @@ pub(crate) fn explain(failure: Failure, mut matches: &ArgMatches) -> Failure {
         path = format!("{path}{name} ");
         matches = below;
     }
+    // These commands need different operations on several resources.
+    if ["topic export ", "topic import ", "topic replay "].contains(&path.as_str()) {
+        return failure
+            .hint("docs/guide/records.md#permissions lists the ACLs that this command needs");
+    }
     let found = operations
         .iter()
         .find(|(command, _)| path.starts_with(command));

@@ -239,6 +239,8 @@ fn rejection(status: u16, body: &str) -> Failure {
     match status {
         404 => Failure::new(Exit::NotFound, message),
         401 => Failure::failed(message).hint("check the credentials in the --command-config file"),
+        403 => Failure::failed(message)
+            .hint("docs/guide/schemas.md#security lists the ACLs of each request"),
         _ => Failure::failed(message),
     }
 }

@@ -55,7 +55,10 @@ impl<'a> DeadLetter<'a> {
 
 /// Returns whether the record is a share group's dead letter without a copy of its original.
 pub(crate) fn has_only_position(record: &Record<'_>) -> bool {
-    record.key.or(record.value).is_none() && header(record, "__dlq.errors.offset").is_some()
+    let mut names = record.headers.iter().map(|header| header.key);
+    record.key.or(record.value).is_none()
+        && header(record, "__dlq.errors.offset").is_some()
+        && names.all(|name| name.starts_with(b"__dlq.errors."))
 }
 
 /// Spring writes the partition as a binary integer, and the other frameworks write it as text.

@@ -15,4 +15,4 @@ mod writer;
 
 pub use place::{Job, Offsets, Place};
 pub use route::{CopyError, Route};
-pub use writer::{TRANSACTION_BYTES_MAX, WriteError, Writer};
+pub use writer::{SourcedRecord, TRANSACTION_BYTES_MAX, WriteError, Writer};

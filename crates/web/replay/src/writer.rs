@@ -1,10 +1,9 @@
 //! Writes records and a place in one transaction.
 
-use std::time::Duration;
-
 use ottla_client::{
-    Admin, AdminError, ErrorCode, GroupOffsets, ProducerConfig, ProducerRecord, TransactionConfig,
-    TransactionError, TransactionalProducer,
+    Admin, AdminError, CommittedOffset, ErrorCode, GroupOffsets, ProducerConfig, ProducerRecord,
+    SendError, TopicPartition, TransactionCause, TransactionConfig, TransactionError,
+    TransactionalProducer,
 };
 
 use crate::place::{Offsets, Place};
@@ -12,13 +11,21 @@ use crate::place::{Offsets, Place};
 /// The size at which a caller should commit. A transaction blocks the target's `read_committed`
 /// consumers, and must end within a minute even under a quota.
 pub const TRANSACTION_BYTES_MAX: usize = 4 << 20;
-const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The only writer of a place. Call [`Writer::close`] after the last commit or the first error.
 pub struct Writer {
     producer: TransactionalProducer,
     place: Place,
     has_transaction: bool,
+}
+
+/// The copy of a record, with the position of its original.
+#[derive(Debug)]
+#[expect(missing_docs, reason = "the names describe the fields")]
+pub struct SourcedRecord {
+    pub source: TopicPartition,
+    pub offset: i64,
+    pub record: ProducerRecord,
 }
 
 /// Why a writer cannot go on. Its place tells the next run what was written.
@@ -53,6 +60,63 @@ impl Writer {
             has_transaction: false,
         };
         Ok((writer, place.read(admin).await?))
+    }
+
+    /// Sends `copies`, which must be in the order of their offsets, and moves the place to `end`.
+    ///
+    /// `on_result` gets each copy once it is committed, or the reason why its target rejects it. If
+    /// it then returns an error, everything before that copy is committed, and nothing after it.
+    ///
+    /// # Errors
+    /// `on_result` has returned an error, or a transaction has failed for another reason.
+    pub async fn replay<E: From<WriteError>>(
+        &mut self,
+        mut copies: &[SourcedRecord],
+        end: Offsets,
+        mut on_result: impl FnMut(&SourcedRecord, Result<(), &TransactionCause>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        // A rejection fails a whole transaction. To find its record, start again with one copy, and
+        // double the count after each success. That aborts few records, which `read_uncommitted`
+        // consumers see.
+        let mut count = copies.len();
+        loop {
+            let (next, rest) = copies.split_at(count.min(copies.len()));
+            let passed = next
+                .iter()
+                .map(|copy| (copy.source.clone(), CommittedOffset::new(copy.offset + 1)));
+            let offsets = if rest.is_empty() {
+                end.clone()
+            } else {
+                passed.collect()
+            };
+            let records = next.iter().map(|copy| copy.record.clone());
+            let written = async {
+                self.send(records.collect()).await?;
+                self.commit(offsets).await
+            };
+            match written.await {
+                Ok(()) => {
+                    next.iter().try_for_each(|copy| on_result(copy, Ok(())))?;
+                    if rest.is_empty() {
+                        return Ok(());
+                    }
+                    copies = rest;
+                    count *= 2;
+                }
+                Err(WriteError::Transaction(TransactionError::Abortable(cause)))
+                    if is_about_a_record(&cause) =>
+                {
+                    self.producer.abort().await.map_err(WriteError::from)?;
+                    self.has_transaction = false;
+                    if let [copy] = next {
+                        on_result(copy, Err(&cause))?;
+                        copies = rest;
+                    }
+                    count = 1;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
     }
 
     /// Writes `records` in the next transaction, and waits for their acknowledgements.
@@ -96,7 +160,7 @@ impl Writer {
     pub async fn close(mut self) {
         if self.has_transaction {
             // If this fails, the next run or the coordinator's timeout ends the transaction.
-            let _ = tokio::time::timeout(ABORT_TIMEOUT, self.producer.abort()).await;
+            let _ = self.producer.abort().await;
         } else {
             self.producer.wait_for_markers().await;
         }
@@ -110,4 +174,18 @@ impl Writer {
         }
         Ok(())
     }
+}
+
+/// Returns whether a record's own size or content has caused a failure.
+fn is_about_a_record(cause: &TransactionCause) -> bool {
+    matches!(cause, TransactionCause::Send(SendError::TooLarge { .. }))
+        || matches!(
+            cause.code(),
+            Some(
+                ErrorCode::MessageTooLarge
+                    | ErrorCode::RecordListTooLarge
+                    | ErrorCode::InvalidRecord
+                    | ErrorCode::InvalidTimestamp
+            )
+        )
 }

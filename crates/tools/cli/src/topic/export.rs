@@ -3,6 +3,7 @@
 mod schemas;
 
 use std::{
+    collections::BTreeSet,
     io::{self, IsTerminal as _, Write},
     path::{Path, PathBuf},
 };
@@ -16,7 +17,7 @@ use uuid::Uuid;
 
 use self::schemas::Collector;
 use super::{
-    archive::{ArchiveWriter, Configs, Header, VERSION},
+    archive::{ArchiveWriter, Configs, ExportedSchema, Header, VERSION},
     select,
     transfer::{self, Counts, Extent, Selection, interrupted},
 };
@@ -34,7 +35,7 @@ use crate::{
     registry::{Registry, RegistryUrls},
     session::Session,
     signals::Signals,
-    text::counted,
+    text::{counted, one_line},
 };
 
 const EXAMPLES: &str = "\
@@ -95,24 +96,27 @@ pub(super) async fn run(
     let unjudged = export.selector.report_unjudged();
     let counts = export.counts;
     let file = arguments.file.display();
-    let summary = format!(
-        "exported {} and {} of {topic}",
-        counted(counts.total(), "record"),
-        counted(schemas, "schema"),
-    );
+    let subjects = BTreeSet::from_iter(schemas.iter().map(|schema| schema.subject.as_str()));
+    let subjects = Vec::from_iter(subjects);
+    let mut summary = format!("exported {} of {topic}", counted(counts.total(), "record"));
+    if !schemas.is_empty() {
+        let schemas = counted(schemas.len(), "schema");
+        summary += &one_line(&format!(", and {schemas} of {}", subjects.join(", ")));
+    }
     match session.format {
         _ if is_piped => eprintln!("{summary}"),
         Format::Json => print_json(&json!({
             "topic": topic,
             "file": file.to_string(),
             "records": counts.total(),
-            "schemas": schemas,
+            "schemas": schemas.len(),
+            "subjects": subjects,
             "skipped": unjudged,
             "partitions": counts.rows(),
         }))?,
         Format::Table => {
             counts.print()?;
-            print(&format!("{summary} to {file}\n"))?;
+            print(&format!("{summary}\n"))?;
         }
     }
     Ok(())
@@ -128,8 +132,8 @@ struct Export<'a> {
 }
 
 impl Export<'_> {
-    /// Returns the number of schemas. The file appears only once it is complete and synced.
-    async fn write_file(&mut self) -> Outcome<usize> {
+    /// Returns the schemas. The file appears only once it is complete and synced.
+    async fn write_file(&mut self) -> Outcome<Vec<ExportedSchema>> {
         let path = &self.arguments.file;
         if path == Path::new("-") {
             return self.write(io::stdout()).await;
@@ -155,7 +159,7 @@ impl Export<'_> {
         Ok(schemas)
     }
 
-    async fn write(&mut self, out: impl Write) -> Outcome<usize> {
+    async fn write(&mut self, out: impl Write) -> Outcome<Vec<ExportedSchema>> {
         let ExportArguments {
             topic,
             file,
@@ -205,7 +209,7 @@ impl Export<'_> {
         let schemas = self.collector.finish().await?;
         archive.finish(&schemas).map_err(failed)?;
         report_unstable(&extent.unstable, "the file ends before it");
-        Ok(schemas.len())
+        Ok(schemas)
     }
 }
 

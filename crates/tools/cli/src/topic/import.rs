@@ -210,6 +210,9 @@ impl Import<'_> {
             self.check_no_other_records(job).await?;
             self.target.check_timestamps(&survey, now_ms)?;
         }
+        if matches!(self.arguments.compression, Compression::None) {
+            self.target.check_size(&survey)?;
+        }
         if !self.arguments.allow_expiry {
             self.target.check_retention(&survey, now_ms)?;
         }
@@ -228,6 +231,12 @@ impl Import<'_> {
         summary.notes = self
             .target
             .differences(header, &self.overrides, &job.state.deferred);
+        if summary.done_before > 0 && summary.done_before == self.archive.records {
+            summary.notes.push(format!(
+                "to import the file a second time, run `ottla group delete {}`, and pass --append",
+                job.place
+            ));
+        }
         let written = self.write(&mut job, &mut summary).await;
         job.writer.close().await;
         self.report(&summary, written.is_ok())?;
@@ -258,6 +267,7 @@ impl Import<'_> {
         let state = State::of(&offsets);
         let numbers = topic.partitions.keys();
         Ok(OpenJob {
+            place,
             writer,
             partitions: numbers
                 .map(|number| TopicPartition::new(self.topic, *number))
@@ -285,6 +295,12 @@ impl Import<'_> {
                     .partition_bytes
                     .entry(record.partition.unwrap_or_default());
                 *bytes.or_default() += record.size_bytes() as u64;
+                let data = record
+                    .key
+                    .iter()
+                    .chain(&record.value)
+                    .map(|bytes| bytes.len() as u64);
+                survey.record_bytes_max = survey.record_bytes_max.max(data.sum());
                 // A record without a timestamp expires by the time of its segment.
                 if let Some(time) = record.timestamp.filter(|time| *time >= 0) {
                     let (oldest, newest) = survey.times.unwrap_or((time, time));
@@ -453,6 +469,7 @@ impl Import<'_> {
 
 /// An import whose place this run holds.
 struct OpenJob {
+    place: Place,
     writer: Writer,
     partitions: Vec<TopicPartition>,
     /// Where the partitions ended at the last commit of an earlier run.

@@ -8,8 +8,10 @@ use std::{
 
 use bytes::Bytes;
 use clap::Args;
-use ottla_client::{CommittedOffset, ConsumerRecord, ProducerRecord, TopicPartition};
-use ottla_replay::{CopyError, Job, Offsets, Place, Route, TRANSACTION_BYTES_MAX, Writer};
+use ottla_client::{CommittedOffset, ConsumerRecord, TopicPartition, TransactionCause};
+use ottla_replay::{
+    CopyError, Job, Offsets, Place, Route, SourcedRecord, TRANSACTION_BYTES_MAX, Writer,
+};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -120,7 +122,10 @@ pub(super) async fn run(
         batch: Vec::new(),
         batch_bytes: 0,
         sent: Counts::default(),
-        skipped: 0,
+        skipped: Skipped {
+            is_allowed: selection.skip_invalid,
+            count: 0,
+        },
         postponed: BTreeSet::new(),
         read: Ranges::new(),
     };
@@ -184,11 +189,10 @@ struct Replay<'a> {
     /// The number of partitions of each target so far; `None` if it does not exist.
     partition_counts: BTreeMap<Arc<str>, Option<usize>>,
     /// The copies for the next transaction.
-    batch: Vec<ProducerRecord>,
+    batch: Vec<SourcedRecord>,
     batch_bytes: usize,
     sent: Counts,
-    /// The number of matching records that `--skip-invalid` has left out.
-    skipped: u64,
+    skipped: Skipped,
     /// The partitions that end at a record which is too new for `--until`.
     postponed: BTreeSet<TopicPartition>,
     /// The offsets that this run has passed and committed.
@@ -279,23 +283,25 @@ impl Replay<'_> {
             target: arguments.to.as_deref(),
             keeps_dead_letter_headers: arguments.keep_dead_letter_headers,
         };
-        let mut copy = match route.copy(partition.partition, &record) {
-            Ok(copy) => copy,
+        let copy = match route.copy(partition.partition, &record) {
+            Ok(copy) => match (self.partition_count(&copy.topic).await?, copy.partition) {
+                (None, _) => Err(format!("there is no topic {}", copy.topic)),
+                (Some(count), Some(number))
+                    if !usize::try_from(number).is_ok_and(|n| n < count) =>
+                {
+                    Err(format!("{} has no partition {number}", copy.topic))
+                }
+                (Some(_), _) => Ok(copy),
+            },
             Err(error @ (CopyError::NoOrigin | CopyError::InternalOrigin(_))) => {
-                return self.skip(consumed, &format!("{error}; --to names a target"));
+                Err(format!("{error}; --to names a target"))
             }
-            Err(error) => return self.skip(consumed, &error.to_string()),
+            Err(error) => Err(error.to_string()),
         };
-        match (self.partition_count(&copy.topic).await?, copy.partition) {
-            (None, _) => return self.skip(consumed, &format!("there is no topic {}", copy.topic)),
-            (Some(count), Some(number)) if !usize::try_from(number).is_ok_and(|n| n < count) => {
-                return self.skip(
-                    consumed,
-                    &format!("{} has no partition {number}", copy.topic),
-                );
-            }
-            (Some(_), _) => {}
-        }
+        let mut copy = match copy {
+            Ok(copy) => copy,
+            Err(reason) => return self.skipped.add(partition, consumed.offset, &reason),
+        };
         copy.headers.retain(|(name, _)| {
             !arguments
                 .drop_header
@@ -307,26 +313,11 @@ impl Replay<'_> {
         copy.headers
             .extend(set.map(|(name, value)| (name, Some(Bytes::from(value)))));
         self.batch_bytes += copy.size_bytes();
-        self.batch.push(copy);
-        Ok(())
-    }
-
-    /// Leaves out a record that cannot be sent, or fails.
-    fn skip(&mut self, record: &ConsumerRecord, reason: &str) -> Outcome {
-        let ConsumerRecord {
-            partition, offset, ..
-        } = record;
-        let message = one_line(&format!(
-            "{partition} offset {offset} cannot be sent: {reason}"
-        ));
-        if !self.arguments.selection.skip_invalid {
-            return Err(Failure::failed(message)
-                .hint("--skip-invalid leaves out such records, and counts them"));
-        }
-        if self.skipped == 0 {
-            eprintln!("ottla: {message}");
-        }
-        self.skipped += 1;
+        self.batch.push(SourcedRecord {
+            source: partition.clone(),
+            offset: consumed.offset,
+            record: copy,
+        });
         Ok(())
     }
 
@@ -347,21 +338,34 @@ impl Replay<'_> {
     async fn commit(&mut self, scan: &Scan<'_>) -> Outcome {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
-        let mut counts = Counts::default();
-        for record in &batch {
-            counts.add(&record.topic, record.partition, 1);
-        }
         let moved = scan
             .positions()
             .filter(|(key, offset)| self.read[*key].end != *offset);
         let moved = Offsets::from_iter(
             moved.map(|(key, offset)| (key.clone(), CommittedOffset::new(offset))),
         );
-        if let Some(writer) = self.writer.as_mut().filter(|_| !moved.is_empty()) {
-            writer.send(batch).await?;
-            writer.commit(moved.clone()).await?;
+        let mut on_result = |copy: &SourcedRecord, result: Result<(), &TransactionCause>| {
+            let SourcedRecord {
+                source,
+                offset,
+                record,
+            } = copy;
+            if let Err(cause) = result {
+                return self
+                    .skipped
+                    .add(source, *offset, &format!("{}: {cause}", record.topic));
+            }
+            self.sent.add(&record.topic, record.partition, 1);
+            if let Some(range) = self.read.get_mut(source) {
+                range.end = offset + 1;
+            }
+            Ok(())
+        };
+        match &mut self.writer {
+            Some(_) if moved.is_empty() => {}
+            Some(writer) => writer.replay(&batch, moved.clone(), on_result).await?,
+            None => batch.iter().try_for_each(|copy| on_result(copy, Ok(())))?,
         }
-        self.sent.merge(counts);
         for (partition, place) in moved {
             self.read
                 .entry(partition)
@@ -371,13 +375,16 @@ impl Replay<'_> {
     }
 
     fn report(&self, place: &Place, is_new: bool, is_complete: bool) -> Outcome {
-        if self.skipped > 0 {
+        if self.skipped.count > 0 {
             eprintln!(
                 "ottla: left out {} that cannot be sent",
-                counted(self.skipped, "record")
+                counted(self.skipped.count, "record")
             );
         }
-        let skipped = self.skipped + self.selector.report_unjudged();
+        let skipped = self.skipped.count + self.selector.report_unjudged();
+        if skipped > 0 && !self.arguments.dry_run {
+            eprintln!("  the place has passed them, so later runs leave them out too");
+        }
         if !self.postponed.is_empty() {
             let partitions = counted(self.postponed.len(), "partition");
             eprintln!(
@@ -403,16 +410,38 @@ impl Replay<'_> {
             }));
         }
         self.sent.print()?;
-        print(&format!(
-            "{} {} of {source}, {} {place}\n",
-            if *dry_run { "would replay" } else { "replayed" },
-            counted(self.sent.total(), "record"),
-            if is_new {
-                "from the beginning, with the new place"
-            } else {
-                "from the place"
-            },
-        ))
+        let done = if *dry_run { "would replay" } else { "replayed" };
+        let records = counted(self.sent.total(), "record");
+        let start = if is_new {
+            format!("from the beginning, with the new place {place}")
+        } else {
+            format!("after those of earlier runs; --reset forgets their place {place}")
+        };
+        print(&format!("{done} {records} of {source}, {start}\n"))
+    }
+}
+
+/// The matching records that cannot be sent.
+struct Skipped {
+    is_allowed: bool,
+    count: u64,
+}
+
+impl Skipped {
+    /// Leaves out a record, or fails without `--skip-invalid`.
+    fn add(&mut self, partition: &TopicPartition, offset: i64, reason: &str) -> Outcome {
+        let message = one_line(&format!(
+            "{partition} offset {offset} cannot be sent: {reason}"
+        ));
+        if !self.is_allowed {
+            let hint = "correct that, or pass --skip-invalid to leave out such records for good";
+            return Err(Failure::failed(message).hint(hint));
+        }
+        if self.count == 0 {
+            eprintln!("ottla: {message}");
+        }
+        self.count += 1;
+        Ok(())
     }
 }
 

@@ -36,8 +36,8 @@ pub(super) struct Selection {
     pub(super) since: Option<Moment>,
     #[command(flatten)]
     pub(super) filters: FilterArguments,
-    /// Leave out and count records that a filter cannot decode, or that cannot be sent, instead of
-    /// stopping at the first
+    /// Leave out and count records that a filter cannot decode, or that a replay cannot send,
+    /// instead of stopping at the first
     #[arg(long, help_heading = "Filters")]
     pub(super) skip_invalid: bool,
 }

@@ -10,32 +10,52 @@ use axum::{
 };
 use ottla_budget::Lease;
 use ottla_record_text::{Line, Part};
+use serde::Deserialize;
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{cursor::Position, decode::Decoder, merge::Message, scan::Scan, search::TopicRequest};
+use super::{
+    cursor::{Cursor, Position},
+    decode::Decoder,
+    merge::Message,
+    scan::Scan,
+    search::{Order, TopicRequest},
+};
 use crate::error::PageError;
 
 const CHUNK_BYTES: usize = 64 << 10;
 /// The interval at which a download without matches checks that its client is still connected.
 const CHUNK_TIME: Duration = Duration::from_millis(250);
 
-/// Streams the matches. A failure breaks the connection, so a partial file never looks complete.
+#[derive(Deserialize)]
+pub(super) struct DownloadForm {
+    cursor: Option<Cursor>,
+    /// Whether to leave out the records that the search cannot judge, instead of failing.
+    #[serde(default)]
+    skip_invalid: bool,
+}
+
+/// Streams the matches, oldest first, so that producing the file keeps each key's latest value. A
+/// failure breaks the connection, so a partial file never looks complete.
 pub(super) async fn matches(
     request: TopicRequest,
-    Form(position): Form<Position>,
+    Form(form): Form<DownloadForm>,
 ) -> Result<Response, PageError> {
     let cx = request.cx.clone();
     let name = format!("{}.jsonl", request.topic);
     let lease = cx.console.admit_download(&cx.tenant())?;
     let mut scan = cx
-        .run_blocking(move || Scan::open(&request, position.cursor.as_ref(), request.search.order))
+        .run_blocking(move || Scan::open(&request, form.cursor.as_ref(), Order::Oldest))
         .await?;
     scan.require_complete()?;
     let (sender, chunks) = mpsc::channel(2);
     cx.console.tasks.tracker().spawn_blocking(move || {
         let _lease = lease;
-        while scan.unread() > 0 && sender.blocking_send(next_chunk(&mut scan)).is_ok() {}
+        while scan.unread() > 0
+            && sender
+                .blocking_send(next_chunk(&mut scan, form.skip_invalid))
+                .is_ok()
+        {}
     });
     Ok(attachment(
         &name,
@@ -96,13 +116,16 @@ fn attachment(name: &str, content_type: &str, body: Body) -> Response {
         .into_response()
 }
 
-fn next_chunk(scan: &mut Scan) -> Result<Vec<u8>, PageError> {
+fn next_chunk(scan: &mut Scan, skip_invalid: bool) -> Result<Vec<u8>, PageError> {
     let mut chunk = Vec::new();
     let deadline = Instant::now() + CHUNK_TIME;
     while chunk.len() < CHUNK_BYTES
         && let Some(message) = scan.next(deadline)?
     {
         write_line(&mut chunk, &message, &mut scan.decoder);
+    }
+    if scan.unjudged > 0 && !skip_invalid {
+        return Err(PageError::bad_request("The search cannot judge a message."));
     }
     scan.require_complete().map(|()| chunk)
 }

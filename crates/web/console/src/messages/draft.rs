@@ -93,7 +93,13 @@ impl Draft {
     ) -> Result<Option<Bytes>, PageError> {
         let text = self.text.replace("\r\n", "\n");
         let bytes = match self.input {
-            Input::Null => return Ok(None),
+            Input::Null if text.is_empty() => return Ok(None),
+            Input::Null => {
+                let name = part.name();
+                return Err(PageError::bad_request(format!(
+                    "The {name} has text, but its format is Null."
+                )));
+            }
             Input::Text | Input::Schema if text.is_empty() && part == Part::Key => return Ok(None),
             Input::Text => text.into_bytes(),
             Input::Quoted => serde_json::from_str::<String>(&text)

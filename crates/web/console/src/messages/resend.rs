@@ -12,9 +12,9 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use ottla_access::{Operation, Resource};
-use ottla_client::{CommittedOffset, ProducerRecord, TopicPartition, TransactionError};
+use ottla_client::{CommittedOffset, TopicPartition};
 use ottla_replay::{
-    CopyError, Job, Offsets, Place, Route, TRANSACTION_BYTES_MAX, WriteError, Writer,
+    CopyError, Job, Offsets, Place, Route, SourcedRecord, TRANSACTION_BYTES_MAX, WriteError, Writer,
 };
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -165,7 +165,7 @@ impl<'a> Resend<'a> {
             let (mut writer, _) = self.writer()?;
             let reset = cx.console.block_on(writer.reset(&cx.admin()));
             cx.console.block_on(writer.close())?;
-            reset?.map_err(write_error)?;
+            reset??;
         }
         let offsets = cx.console.block_on(self.place.read(&cx.admin()))??;
         let mut scan = self.scan(&offsets)?;
@@ -176,7 +176,7 @@ impl<'a> Resend<'a> {
         let deadline = Instant::now() + PREVIEW_TIME;
         for _ in 0..MESSAGES_MAX {
             match self.next_copy(&mut scan, deadline, &mut outcome) {
-                Ok(Some(copy)) => *outcome.counts.entry(copy.topic).or_default() += 1,
+                Ok(Some(copy)) => outcome.add(&copy),
                 stop => {
                     outcome.problem = stop.err();
                     break;
@@ -222,10 +222,9 @@ impl<'a> Resend<'a> {
             while bytes < TRANSACTION_BYTES_MAX
                 && let Some(copy) = self.next_copy(&mut scan, deadline, outcome)?
             {
-                bytes += copy.size_bytes();
+                bytes += copy.record.size_bytes();
                 batch.push(copy);
             }
-            let targets = Vec::from_iter(batch.iter().map(|copy| Arc::clone(&copy.topic)));
             let passed = scan
                 .covered()
                 .0
@@ -237,14 +236,19 @@ impl<'a> Resend<'a> {
                     CommittedOffset::new(range.end),
                 )
             });
-            let written = cx.console.block_on(async {
-                writer.send(batch).await?;
-                writer.commit(passed.collect()).await
+            let written = writer.replay(&batch, passed.collect(), |copy, result| match result {
+                Ok(()) => {
+                    outcome.add(copy);
+                    Ok(())
+                }
+                Err(cause) => self.skip(
+                    copy.source.partition,
+                    copy.offset,
+                    &cause.to_string(),
+                    outcome,
+                ),
             });
-            written?.map_err(write_error)?;
-            for target in targets {
-                *outcome.counts.entry(target).or_default() += 1;
-            }
+            cx.console.block_on(written)??;
         }
         scan.require_complete()
     }
@@ -279,7 +283,7 @@ impl<'a> Resend<'a> {
         )?;
         let admin = cx.admin();
         let opening = Writer::open(producer_config(cx), &admin, &self.place);
-        cx.console.block_on(opening)?.map_err(write_error)
+        Ok(cx.console.block_on(opening)??)
     }
 
     /// Returns the copy of the next match, or `None` at the end or after `deadline`.
@@ -288,7 +292,7 @@ impl<'a> Resend<'a> {
         scan: &mut Scan,
         deadline: Instant,
         outcome: &mut Outcome,
-    ) -> Result<Option<ProducerRecord>, PageError> {
+    ) -> Result<Option<SourcedRecord>, PageError> {
         loop {
             let message = scan.next_judged(deadline)?;
             scan.require_complete()?;
@@ -302,32 +306,55 @@ impl<'a> Resend<'a> {
                 }
                 Ok(copy) => {
                     check_destination(&self.request.cx, &copy.topic)?;
-                    return Ok(Some(copy));
+                    return Ok(Some(SourcedRecord {
+                        source: TopicPartition::new(self.route.source, message.partition),
+                        offset: record.offset,
+                        record: copy,
+                    }));
                 }
                 Err(error @ (CopyError::NoOrigin | CopyError::InternalOrigin(_))) => {
                     format!("{error}. Enter a destination")
                 }
                 Err(error) => error.to_string(),
             };
-            if !self.form.skip_invalid {
-                return Err(PageError::bad_request(format!(
-                    "Offset {} of partition {} cannot be sent: {reason}.",
-                    record.offset, message.partition
-                )));
-            }
-            outcome.skipped += 1;
+            self.skip(message.partition, record.offset, &reason, outcome)?;
         }
+    }
+
+    /// Leaves out a message that cannot be sent, or fails unless the user has allowed that.
+    fn skip(
+        &self,
+        partition: i32,
+        offset: i64,
+        reason: &str,
+        outcome: &mut Outcome,
+    ) -> Result<(), PageError> {
+        if !self.form.skip_invalid {
+            return Err(PageError::bad_request(format!(
+                "Offset {offset} of partition {partition} cannot be sent: {reason}."
+            )));
+        }
+        outcome.skipped += 1;
+        Ok(())
     }
 }
 
-fn write_error(error: WriteError) -> PageError {
-    match error {
-        WriteError::Place(error) => error.into(),
-        WriteError::Transaction(error @ TransactionError::Abortable(_)) => {
-            PageError::bad_request(format!("The other messages were not sent: {error}."))
+impl Outcome {
+    fn add(&mut self, copy: &SourcedRecord) {
+        *self
+            .counts
+            .entry(Arc::clone(&copy.record.topic))
+            .or_default() += 1;
+    }
+}
+
+impl From<WriteError> for PageError {
+    fn from(error: WriteError) -> PageError {
+        match error {
+            WriteError::Place(error) => error.into(),
+            WriteError::Transaction(error) => PageError::unavailable(format!(
+                "The re-send has stopped: {error}. Trying again repeats no message."
+            )),
         }
-        WriteError::Transaction(error) => PageError::unavailable(format!(
-            "The re-send has stopped: {error}. Trying again repeats no message."
-        )),
     }
 }

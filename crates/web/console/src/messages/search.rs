@@ -148,6 +148,8 @@ impl FromRequestParts<Console> for TopicRequest {
             .map_err(PageError::bad_request)?;
         let page_fields: &[&str] = if cx.path.ends_with("/resend") {
             &RESEND_FIELDS
+        } else if cx.path.ends_with("/download") {
+            &["cursor", "skip_invalid"]
         } else {
             &["cursor"]
         };

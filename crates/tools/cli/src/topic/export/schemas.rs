@@ -32,8 +32,10 @@ pub(super) struct Collector {
     located: BTreeMap<(Part, SchemaId), Located>,
     /// Binary data can look like any number of ids, so only the recent ones are kept.
     unknown: LruCache<(Part, SchemaId), ()>,
-    /// The number of keys and values whose id is not registered.
-    unknown_count: u64,
+    /// The numbers of keys and of values that seem to have an id, but no schema.
+    unmatched: [u64; 2],
+    /// The number of values that are not null.
+    values: u64,
 }
 
 struct Located {
@@ -49,31 +51,32 @@ impl Collector {
             topic: topic.to_owned(),
             located: BTreeMap::new(),
             unknown: LruCache::new(UNKNOWN_IDS_MAX),
-            unknown_count: 0,
+            unmatched: [0; 2],
+            values: 0,
         }
     }
 
     /// Notes the schemas of an exported record.
     pub(super) async fn add(&mut self, record: &Record<'_>) -> Outcome {
+        self.values += u64::from(record.value.is_some());
         for part in Part::BOTH {
             let Some(frame) = part.frame(record) else {
                 continue;
             };
             let key = (part, frame.id);
             if !self.located.contains_key(&key) && self.unknown.get(&key).is_none() {
-                match self.locate(part, frame.id).await.map_err(explain)? {
+                match self.locate(part, frame.id).await? {
                     Some(located) => drop(self.located.insert(key, located)),
                     None => drop(self.unknown.put(key, ())),
                 }
             }
-            match self.located.get_mut(&key) {
-                Some(located) => drop(
-                    located
-                        .unproven
-                        .take_if(|schema| schema.decode(&frame).is_ok()),
-                ),
-                None => self.unknown_count += 1,
-            }
+            let is_matched = self.located.get_mut(&key).is_some_and(|located| {
+                located
+                    .unproven
+                    .take_if(|schema| schema.decode(&frame).is_ok());
+                located.unproven.is_none()
+            });
+            self.unmatched[part as usize] += u64::from(!is_matched);
         }
         Ok(())
     }
@@ -91,7 +94,8 @@ impl Collector {
                 let found = self
                     .registry
                     .find::<Vec<InContext>>("GET", &path, "")
-                    .await?;
+                    .await
+                    .map_err(explain)?;
                 let Some(found) = found.into_iter().flatten().next() else {
                     return Ok(None);
                 };
@@ -103,7 +107,11 @@ impl Collector {
         for deleted in [false, true] {
             let scope = escape(&scope);
             let path = format!("/schemas/ids/{number}/versions?deleted={deleted}&subject={scope}");
-            let found = self.registry.find::<Vec<Version>>("GET", &path, "").await?;
+            let found = self
+                .registry
+                .find::<Vec<Version>>("GET", &path, "")
+                .await
+                .map_err(explain)?;
             versions.extend(found.unwrap_or_default());
         }
         let is_own = |version: &&Version| is_own_subject(&version.subject, &self.topic, part);
@@ -123,18 +131,29 @@ impl Collector {
     /// Returns the schemas of the records, the other versions of the topic's subjects, and all
     /// their references, in an order in which they can be registered.
     pub(super) async fn finish(&mut self) -> Outcome<Vec<ExportedSchema>> {
-        if self.unknown_count > 0 {
+        let [keys, values] = self.unmatched;
+        if values > self.values / 2 {
+            let failure = Failure::failed(format!(
+                "{values} of {} start with a schema id, but the registry has no such schema for them",
+                counted(self.values, "value")
+            ));
+            return Err(explain(
+                failure.hint("is it the right registry? See --schema-registry"),
+            ));
+        }
+        if keys + values > 0 {
             eprintln!(
-                "ottla: {} start like a schema id that is not registered, or that you may not see; \
-                 an import leaves their bytes as they are",
-                counted(self.unknown_count, "field")
+                "ottla: {} and {} start like a schema id, but have no schema that you may see; an \
+                 import leaves their bytes as they are",
+                counted(keys, "key"),
+                counted(values, "value")
             );
         }
         self.located.retain(|_, located| located.unproven.is_none());
         if self.located.is_empty() {
             return Ok(Vec::new());
         }
-        let mut schemas = self.fetch_all().await.map_err(explain)?;
+        let mut schemas = self.fetch_all().await?;
         for ((part, id), located) in &self.located {
             if let Some(schema) = schemas.get_mut(&located.version) {
                 match part {

@@ -27,6 +27,8 @@ pub(super) struct Survey {
     /// The lowest and the highest timestamp.
     pub(super) times: Option<(i64, i64)>,
     pub(super) partition_bytes: BTreeMap<i32, u64>,
+    /// The size of the largest key and value together.
+    pub(super) record_bytes_max: u64,
 }
 
 pub(super) struct Target {
@@ -195,6 +197,21 @@ impl Target {
         .hint(format!(
             "nothing was changed. {keep} keeps them, and --allow-expiry imports them as it is"
         )))
+    }
+
+    /// Fails if a surveyed record is too large without compression.
+    pub(super) fn check_size(&self, survey: &Survey) -> Outcome {
+        match self.limit("max.message.bytes") {
+            Some(limit) if survey.record_bytes_max > limit.unsigned_abs() => Err(Failure::failed(
+                format!(
+                    "a record has {}, and {} has max.message.bytes={limit}",
+                    show_bytes(survey.record_bytes_max),
+                    self.name
+                ),
+            )
+            .hint("nothing was changed. If it was stored compressed, pass `--compression zstd`")),
+            _ => Ok(()),
+        }
     }
 
     /// Fails if an existing topic would replace or reject the surveyed timestamps.
