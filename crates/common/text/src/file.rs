@@ -43,10 +43,16 @@ pub fn read_with(
             io::ErrorKind::FileTooLarge,
             format!("file too large: the limit is {bytes_max} bytes"),
         )),
-        Ok(_) => String::from_utf8(strip(bytes)).map_err(|error| {
-            let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-            invalid(valid, "invalid UTF-8")
-        }),
+        Ok(_) => {
+            let text = String::from_utf8(strip(bytes)).map_err(|error| {
+                let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+                invalid(valid, "invalid UTF-8")
+            })?;
+            match text.split_once('\0') {
+                Some((valid, _)) => Err(invalid(valid.as_bytes(), "a zero byte is not text")),
+                None => Ok(text),
+            }
+        }
     }
 }
 
@@ -70,6 +76,10 @@ mod tests {
         assert_eq!(
             error(b"\xff\xfea\0\n\0b"),
             "line 2: invalid UTF-16; save the file as UTF-8"
+        );
+        assert_eq!(
+            error(b"a\0=\0b\0"),
+            "line 1: a zero byte is not text; save the file as UTF-8"
         );
     }
 

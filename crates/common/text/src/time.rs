@@ -31,6 +31,12 @@ pub enum TimeError {
         time = show_time(*.0)
     )]
     TooSmall(i64),
+    #[error(
+        "{0} looks like a date, but as milliseconds since 1970 it is {time}: write a date such as \
+         2026-01-31 10:00",
+        time = show_time(*.0)
+    )]
+    CompactDate(i64),
 }
 
 /// Parses an ISO 8601 date with an optional time and offset, or milliseconds since 1970. The
@@ -43,6 +49,7 @@ pub fn parse_time(text: &str) -> Result<i64, TimeError> {
     let text = text.trim();
     let invalid = || TimeError::Invalid(text.to_owned());
     match text.parse::<i64>() {
+        Ok(number) if is_compact_date(text) => Err(TimeError::CompactDate(number)),
         Ok(number) if number == 0 || PLAUSIBLE_MS.contains(&number) => Ok(number),
         Ok(number) => Err(misread(number).unwrap_or_else(invalid)),
         Err(_) => parse_date_time(text).ok_or_else(invalid),
@@ -55,6 +62,12 @@ pub fn show_time(millis: i64) -> String {
         Ok(time) => format!("{time:.3}"),
         Err(_) => millis.to_string(),
     }
+}
+
+/// Returns whether a number could be `202601311000` or `20260131100000`. As milliseconds, such
+/// numbers are in 1976 or around 2600.
+fn is_compact_date(digits: &str) -> bool {
+    matches!(digits.len(), 12 | 14) && (digits.starts_with("19") || digits.starts_with("20"))
 }
 
 fn misread(number: i64) -> Option<TimeError> {
@@ -119,6 +132,8 @@ mod tests {
             "yesterday",
             "01/02/2024",
             "1700000000.5",
+            "202601311000",
+            "20260131100000",
             "2023-13-01",
             "2023-11-14T25:00:00",
             "2023-11-14T23:13:20[Europe/Paris]",
