@@ -11,7 +11,7 @@ from confluent_kafka.schema_registry import Schema, SchemaReference, header_sche
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import SerializationContext
-from google.protobuf.wrappers_pb2 import StringValue
+from google.protobuf import descriptor_pb2, message_factory
 from google.rpc.context.attribute_context_pb2 import AttributeContext
 
 from features.records.sites import Site
@@ -86,7 +86,8 @@ def test_confluents_deserializers_read_an_import_although_the_ids_differ(
 
     report = there.cli.json("topic import", _export(here, "orders", tmp_path), "--to", "copy")
     registry = there.registry()
-    assert registry.get_versions("copy-value") == [1, 3, 4] and registry.get_versions("money") == [1, 2]
+    assert registry.get_versions("copy-value") == [1, 3, 4] and registry.get_versions("money") == [1]
+    assert registry.get_versions("copy.imported.money") == [1]
     assert (report["records"], registry.get_compatibility("copy-value")) == (5, "NONE")
     *avro, (_, _, _, last, _) = there.records("copy")
     read = [AvroDeserializer(registry)(value, SerializationContext("copy", "value", h)) for *_, value, h in avro]
@@ -98,6 +99,8 @@ def test_confluents_deserializers_read_an_import_although_the_ids_differ(
 
     some = there.cli.json("topic import", tmp_path / "orders.jsonl", "--to", "some", "--field", "total.cents>=2")
     assert some["records"] == 2
+    again = there.cli.json("topic import", tmp_path / "orders.jsonl", "--to", "copy")
+    assert [schema["is_new"] for schema in again["schemas"]] == len(report["schemas"]) * [False]
 
 
 def test_an_import_that_is_refused_changes_nothing(here: Site, there: Site, tmp_path: Path) -> None:
@@ -175,7 +178,7 @@ def _versions(site: Site, topic: str) -> list[bytes]:
     prefixes = [site.register(f"{topic}-value", schema) + b"\x0e" for schema in avro]
     for count in range(3):
         fields = "".join(f"int32 x{n} = {n + 2};" for n in range(count))
-        text = f'syntax = "proto3"; package google.protobuf; message StringValue {{ string value = 1; {fields} }}'
+        text = f'syntax = "proto3"; message Text {{ string value = 1; {fields} }}'
         prefixes.append(site.registry().register_schema("texts", Schema(text, "PROTOBUF")).to_bytes(5) + b"\0\x0a\x07")
     return prefixes
 
@@ -191,7 +194,9 @@ def test_a_million_records_need_no_more_memory_than_a_quarter_of_them(here: Site
     print("peak KiB of export and import:", peaks)
     assert all(large < 1.25 * small for small, large in zip(*peaks, strict=True))
     avro = AvroDeserializer(there.registry())
-    protobuf = ProtobufDeserializer(StringValue, schema_registry_client=there.registry())
+    field = dict(name="value", number=1, type="TYPE_STRING")
+    file = descriptor_pb2.FileDescriptorProto(name="text.proto", message_type=[dict(name="Text", field=[field])])
+    protobuf = ProtobufDeserializer(message_factory.GetMessages([file])["Text"], schema_registry_client=there.registry())
     context, values = SerializationContext("million", "value"), there.values("million")
     assert len(values) == 1_000_000 and not {value[:5] for value in values} & {prefix[:5] for prefix in prefixes}
     for n, value in zip([*range(0, 1_000_000, 2), *range(1, 1_000_000, 2)], values, strict=True):

@@ -104,7 +104,7 @@ pub(crate) enum Unjudged {
     /// It is counted and left out, even if the registry has failed. Binary data can look as if it
     /// had a schema id, on a cluster that has no registry.
     Tolerate,
-    /// It is counted and left out, but a failure of the registry stops the command.
+    /// It is named, counted and left out, but a failure of the registry stops the command.
     Skip,
     /// It stops the command.
     Stop,
@@ -197,7 +197,7 @@ impl Selector {
                     .hint("--skip-invalid leaves out such records, and counts them"),
             );
         }
-        if self.unjudged == 0 {
+        if self.unjudged == 0 || self.policy == Unjudged::Skip {
             eprintln!("ottla: the filter cannot judge {explanation}");
         }
         self.unjudged += 1;

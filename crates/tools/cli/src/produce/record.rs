@@ -1,6 +1,6 @@
 //! Parses input lines into producer records.
 
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 use bytes::Bytes;
 use ottla_client::ProducerRecord;
@@ -21,6 +21,8 @@ pub(super) struct LineParser {
     input: Input,
     /// Whether a carriage return at the end of a line is data.
     is_raw: bool,
+    /// Whether the user has been told that a carriage return was kept.
+    has_kept_return: Cell<bool>,
     key_separator: Option<String>,
     is_base64: bool,
     null: Option<String>,
@@ -48,6 +50,7 @@ impl LineParser {
             headers: headers.collect(),
             input: arguments.input,
             is_raw: arguments.raw,
+            has_kept_return: Cell::new(false),
             key_separator: arguments.key_separator.clone(),
             is_base64: arguments.base64,
             null: arguments.null.clone(),
@@ -94,8 +97,15 @@ impl LineParser {
                 line.slice(at + separator.len()..)
             }
         };
-        if self.input == Input::Value && !self.is_raw && value.ends_with(b"\r") && is_text(&value) {
-            value.truncate(value.len() - 1);
+        if self.input == Input::Value && !self.is_raw && value.ends_with(b"\r") {
+            if is_text(&value) {
+                value.truncate(value.len() - 1);
+            } else if !self.has_kept_return.replace(true) {
+                eprintln!(
+                    "ottla: lines that are not UTF-8 text keep their carriage return; if they are \
+                     text, save the file as UTF-8"
+                );
+            }
         }
         record.value = self.field(value, "value")?;
         Ok(())
@@ -174,6 +184,7 @@ mod tests {
             headers: Vec::new(),
             input: Input::Value,
             is_raw: false,
+            has_kept_return: Cell::new(false),
             key_separator: None,
             is_base64: false,
             null: None,

@@ -437,9 +437,7 @@ impl Skipped {
             let hint = "correct that, or pass --skip-invalid to leave out such records for good";
             return Err(Failure::failed(message).hint(hint));
         }
-        if self.count == 0 {
-            eprintln!("ottla: {message}");
-        }
+        eprintln!("ottla: {message}");
         self.count += 1;
         Ok(())
     }

@@ -14,6 +14,7 @@ use uuid::Uuid;
 use crate::{
     failure::{Failure, Outcome},
     registry::{Registry, escape, qualify, split_context, subject_path},
+    text::counted,
     topic::archive::{Archive, ExportedSchema, is_own_subject},
 };
 
@@ -98,23 +99,65 @@ pub(super) async fn register(
                     "the file lacks {wanted}, to which {subject} refers"
                 ))
             })?;
-            reference.subject = rename(&reference.subject, &archive.header.topic, topic);
+            let (_, name) = split_context(&new.subject);
+            reference.subject = format!("{}{name}", split_context(&reference.subject).0);
             reference.version = new.version;
         }
         let body = json!(content).to_string();
-        let registered = register_one(registry, schema, &subject, &body).await;
-        all.push(registered.map_err(|failure| {
-            let old = format!("{}@{}", schema.subject, schema.version);
-            let hint = "no record was imported. If the subject has other schemas here, import under \
-                        another name with --to, or set its compatibility level to NONE meanwhile";
-            let failure = failure.context(format!("register {old} as {subject}"));
-            Failure {
-                hint: failure.hint.or_else(|| Some(hint.to_owned())),
-                ..failure
+        let registered = async {
+            if let Some(found) = look_up(registry, schema, &subject, &body).await? {
+                return Ok(found);
             }
-        })?);
+            if !has_other_latest(registry, &subject, &all).await? {
+                return register_one(registry, schema, &subject, &body).await;
+            }
+            // A new version would replace the one that the subject's producers use.
+            let (context, name) = split_context(&subject);
+            let own = format!("{context}{topic}.imported.{name}");
+            match look_up(registry, schema, &own, &body).await? {
+                Some(found) => Ok(found),
+                None => register_one(registry, schema, &own, &body).await,
+            }
+        };
+        let registered = registered.await.map_err(|failure| {
+            let old = format!("{}@{}", schema.subject, schema.version);
+            let done = counted(all.iter().filter(|schema| schema.is_new).count(), "schema");
+            failure.context(format!(
+                "no record was imported, and {done} registered: {old}"
+            ))
+        });
+        all.push(registered?);
     }
     Ok(all)
+}
+
+async fn look_up(
+    registry: &Registry,
+    schema: &ExportedSchema,
+    subject: &str,
+    body: &str,
+) -> Outcome<Option<Registered>> {
+    let path = format!("{}?deleted={}", subject_path(subject), schema.deleted);
+    let found: Option<Registered> = registry.find("POST", &path, body).await?;
+    Ok(found.map(|found| Registered {
+        subject: subject.to_owned(),
+        ..found
+    }))
+}
+
+/// Returns whether the subject's latest version is none of the file's `earlier` schemas.
+async fn has_other_latest(
+    registry: &Registry,
+    subject: &str,
+    earlier: &[Registered],
+) -> Outcome<bool> {
+    let path = format!("{}/versions/latest", subject_path(subject));
+    let latest: Option<Registered> = registry.find("GET", &path, "").await?;
+    Ok(latest.is_some_and(|latest| {
+        !earlier
+            .iter()
+            .any(|own| own.subject == subject && own.version == latest.version)
+    }))
 }
 
 async fn register_one(
@@ -123,12 +166,7 @@ async fn register_one(
     subject: &str,
     body: &str,
 ) -> Outcome<Registered> {
-    let path = subject_path(subject);
-    let look_up = format!("{path}?deleted={}", schema.deleted);
-    if let Some(found) = registry.find("POST", &look_up, body).await? {
-        return Ok(found);
-    }
-    let versions = format!("{path}/versions");
+    let versions = format!("{}/versions", subject_path(subject));
     let known = format!("{versions}?deleted=true");
     if let Some(level) = &schema.compatibility
         && registry.find::<Value>("GET", &known, "").await?.is_none()
@@ -144,7 +182,8 @@ async fn register_one(
         }
     }
     registry.call::<Value>("POST", &versions, body).await?;
-    let found: Registered = registry.call("POST", &look_up, body).await?;
+    let found = look_up(registry, schema, subject, body).await?;
+    let found = found.ok_or_else(|| Failure::failed(format!("{subject} was deleted meanwhile")))?;
     if schema.deleted {
         let version = format!("{versions}/{}", found.version);
         registry.call::<Value>("DELETE", &version, "").await?;
