@@ -196,7 +196,8 @@ def test_a_million_records_need_no_more_memory_than_a_quarter_of_them(here: Site
     avro = AvroDeserializer(there.registry())
     field = dict(name="value", number=1, type="TYPE_STRING")
     file = descriptor_pb2.FileDescriptorProto(name="text.proto", message_type=[dict(name="Text", field=[field])])
-    protobuf = ProtobufDeserializer(message_factory.GetMessages([file])["Text"], schema_registry_client=there.registry())
+    text = message_factory.GetMessages([file])["Text"]
+    protobuf = ProtobufDeserializer(text, schema_registry_client=there.registry())
     context, values = SerializationContext("million", "value"), there.values("million")
     assert len(values) == 1_000_000 and not {value[:5] for value in values} & {prefix[:5] for prefix in prefixes}
     for n, value in zip([*range(0, 1_000_000, 2), *range(1, 1_000_000, 2)], values, strict=True):
