@@ -132,8 +132,6 @@ mod tests {
             "yesterday",
             "01/02/2024",
             "1700000000.5",
-            "202601311000",
-            "20260131100000",
             "2023-13-01",
             "2023-11-14T25:00:00",
             "2023-11-14T23:13:20[Europe/Paris]",
@@ -157,6 +155,10 @@ mod tests {
         }
         assert_eq!(parse_time("2026"), Err(TimeError::TooSmall(2026)));
         assert_eq!(parse_time("20260131"), Err(TimeError::TooSmall(20_260_131)));
+        for date in [202_601_311_000, 20_260_131_100_000] {
+            let parsed = parse_time(&date.to_string());
+            assert_eq!(parsed, Err(TimeError::CompactDate(date)));
+        }
     }
 
     #[test]
