@@ -6,8 +6,8 @@ use std::str::FromStr;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use indexmap::IndexMap;
-use serde::de::{Error as _, MapAccess, Visitor};
-use serde::{Deserializer, Serialize};
+use serde::Serialize;
+use serde::de::Error as _;
 use serde_json::value::RawValue;
 
 use crate::error::{PayloadError, PayloadResult, mismatch};
@@ -38,43 +38,14 @@ impl Json {
     }
 
     pub(crate) fn parse_nested(text: &[u8], depth_max: usize) -> serde_json::Result<Self> {
-        check_depth(text, depth_max)?;
-        Self::from_raw(serde_json::from_slice(text)?, RepeatedKeys::KeepLast)
+        Tokens::checked(text, depth_max)?.tree(RepeatedKeys::KeepLast)
     }
 
     /// Parses the JSON form of an Avro or Protobuf payload.
     pub(crate) fn parse_form(text: &str) -> PayloadResult<Self> {
-        check_depth(text.as_bytes(), FORM_DEPTH_MAX)
-            .and_then(|()| Self::from_raw(serde_json::from_str(text)?, RepeatedKeys::Refuse))
+        Tokens::checked(text.as_bytes(), FORM_DEPTH_MAX)
+            .and_then(|mut tokens| tokens.tree(RepeatedKeys::Refuse))
             .map_err(mismatch)
-    }
-
-    fn from_raw(raw: &RawValue, repeated: RepeatedKeys) -> serde_json::Result<Self> {
-        let text = raw.get();
-        Ok(match text.as_bytes().first() {
-            Some(b'n') => Self::Null,
-            Some(b't' | b'f') => Self::Bool(text == "true"),
-            Some(b'"') => Self::String(serde_json::from_str(text)?),
-            Some(b'[') => {
-                let items: Vec<&RawValue> = serde_json::from_str(text)?;
-                Self::Array(
-                    items
-                        .into_iter()
-                        .map(|item| Self::from_raw(item, repeated))
-                        .collect::<Result<_, _>>()?,
-                )
-            }
-            Some(b'{') => {
-                let members =
-                    serde_json::Deserializer::from_str(text).deserialize_map(repeated)??;
-                let mut object = Object::with_capacity(members.len());
-                for (key, value) in members {
-                    object.insert(key, Self::from_raw(value, repeated)?);
-                }
-                object.into()
-            }
-            _ => Self::Number(raw.to_owned()),
-        })
     }
 
     pub(crate) fn as_str(&self) -> Option<&str> {
@@ -167,36 +138,97 @@ impl Json {
     }
 }
 
-/// Reads the members of one object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RepeatedKeys {
     KeepLast,
     Refuse,
 }
 
-impl<'de> Visitor<'de> for RepeatedKeys {
-    /// A refusal is a value, because serde would add a position within the object to an error.
-    type Value = serde_json::Result<IndexMap<String, &'de RawValue>>;
+/// The tokens of a text that serde_json has accepted. Its visitors would not see a number's digits.
+struct Tokens<'a>(&'a str);
 
-    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("an object")
+impl<'a> Tokens<'a> {
+    fn checked(text: &'a [u8], depth_max: usize) -> serde_json::Result<Self> {
+        check_depth(text, depth_max)?;
+        Ok(Self(serde_json::from_slice::<&RawValue>(text)?.get()))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Self::Value, A::Error> {
-        let mut members = IndexMap::new();
-        let mut refused = None;
-        while let Some((key, value)) = access.next_entry()? {
-            if let (index, Some(_)) = members.insert_full(key, value) {
-                refused = (self == Self::Refuse).then_some(index);
+    /// Reads one value.
+    fn tree(&mut self, repeated: RepeatedKeys) -> serde_json::Result<Json> {
+        Ok(match self.next().unwrap_or_default() {
+            "null" => Json::Null,
+            "true" => Json::Bool(true),
+            "false" => Json::Bool(false),
+            "[" => {
+                let mut items = Vec::new();
+                while self.has_item() {
+                    items.push(self.tree(repeated)?);
+                }
+                Json::Array(items)
             }
-        }
-        Ok(match refused.and_then(|index| members.get_index(index)) {
-            Some((key, _)) => Err(serde_json::Error::custom(format!(
-                "the key {key:?} is repeated"
-            ))),
-            None => Ok(members),
+            "{" => {
+                let mut object = Object::new();
+                while self.has_item() {
+                    let key = serde_json::from_str(self.next().unwrap_or_default())?;
+                    let _colon = self.next();
+                    let (index, earlier) = object.insert_full(key, self.tree(repeated)?);
+                    if earlier.is_some()
+                        && repeated == RepeatedKeys::Refuse
+                        && let Some((key, _)) = object.get_index(index)
+                    {
+                        let reason = format!("the key {key:?} is repeated");
+                        return Err(serde_json::Error::custom(reason));
+                    }
+                }
+                object.into()
+            }
+            string if string.starts_with('"') => Json::String(serde_json::from_str(string)?),
+            number => Json::Number(serde_json::from_str(number)?),
         })
     }
+
+    /// Skips to the next item of an array or object. Returns false, and skips its end, if there is none.
+    fn has_item(&mut self) -> bool {
+        let mut rest = Self(self.0);
+        let mark = rest.next().unwrap_or("]");
+        if matches!(mark, "," | "]" | "}") {
+            *self = rest;
+        }
+        !matches!(mark, "]" | "}")
+    }
+}
+
+impl<'a> Iterator for Tokens<'a> {
+    type Item = &'a str;
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a str> {
+        let text = self.0.trim_ascii_start();
+        let bytes = text.as_bytes();
+        let is_end = |byte: &u8| matches!(byte, b',' | b']' | b'}') || byte.is_ascii_whitespace();
+        let length = match bytes.first()? {
+            b'"' => string_bytes(bytes),
+            b'[' | b']' | b'{' | b'}' | b',' | b':' => 1,
+            _ => bytes.iter().position(is_end).unwrap_or(bytes.len()),
+        };
+        let token;
+        (token, self.0) = text.split_at(length);
+        Some(token)
+    }
+}
+
+/// Returns the length of the string at the start of `text`, with its quotes.
+#[inline]
+fn string_bytes(text: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(byte) = text.get(at) {
+        match byte {
+            b'"' => return at + 1,
+            b'\\' => at += 2,
+            _ => at += 1,
+        }
+    }
+    text.len()
 }
 
 /// JSON equality in which numbers are equal only if they have the same digits, and the order of
@@ -240,15 +272,8 @@ pub(crate) fn is_float_name(text: &str) -> bool {
 
 /// Checks a JSON text, and removes the whitespace between its tokens. Nothing else changes.
 pub(crate) fn compact(text: &[u8]) -> serde_json::Result<String> {
-    check_depth(text, DEPTH_MAX)?;
-    let mut compact = serde_json::from_slice::<&RawValue>(text)?.get().to_owned();
-    let mut in_string = false;
-    let mut is_escaped = false;
-    compact.retain(|each| {
-        in_string ^= each == '"' && !is_escaped;
-        is_escaped = each == '\\' && !is_escaped;
-        in_string || !each.is_ascii_whitespace()
-    });
+    let mut compact = String::with_capacity(text.len());
+    compact.extend(Tokens::checked(text, DEPTH_MAX)?);
     Ok(compact)
 }
 
@@ -259,16 +284,15 @@ pub(crate) fn check_depth(text: &[u8], limit: usize) -> serde_json::Result<()> {
         return Ok(());
     }
     let mut depth = 0_usize;
-    let mut in_string = false;
-    let mut bytes = text.iter();
-    while let Some(byte) = bytes.next() {
-        match (byte, in_string) {
-            (b'"', _) => in_string = !in_string,
-            (b'\\', true) => _ = bytes.next(),
-            (b'[' | b'{', false) => depth += 1,
-            (b']' | b'}', false) => depth = depth.saturating_sub(1),
+    let mut at = 0;
+    while let Some(byte) = text.get(at) {
+        match byte {
+            b'"' => at += string_bytes(&text[at..]) - 1,
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth = depth.saturating_sub(1),
             _ => {}
         }
+        at += 1;
         if depth > limit {
             let reason = format!("the JSON text has more than {limit} levels of nesting");
             return Err(serde_json::Error::custom(reason));
