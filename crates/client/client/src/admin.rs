@@ -9,8 +9,8 @@ mod blocking_transactions;
 mod clients;
 mod cluster;
 mod configs;
-mod consumer_groups;
 mod copying;
+mod describe_groups;
 mod diagnoses;
 mod events;
 mod features;
@@ -48,7 +48,7 @@ pub use events::{EventFilter, EventHistory, limit_events, summarize_events};
 pub use features::{
     ApiRange, BrokerVersions, FeatureRange, FeatureUpdate, FinalizedFeature, UpgradeType,
 };
-pub use groups::{GroupDescription, GroupListing, GroupMember, MemberToRemove};
+pub use groups::{GroupDescription, GroupListing, GroupMember, GroupResults, MemberToRemove};
 pub use log::FetchedBatches;
 pub use partitions::{ElectionType, ProducerState, Reassignment};
 pub use quotas::QuotaEntity;

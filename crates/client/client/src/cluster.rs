@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //! * There is one connection per address and [`ConnectionKind`], so requests on it stay in order.
-//! * One task at a time refreshes the metadata, at most once per retry backoff.
+//! * One task at a time refreshes the metadata, at most once per retry backoff. The first look-up of
+//!   a topic waits for neither.
 
 mod call;
 mod refresh;

@@ -87,6 +87,10 @@ pub struct Consumer {
     subscription_number: u64,
     joined: Option<Joined>,
     partitions: BTreeMap<TopicPartition, PartitionState>,
+    /// The offsets of [`Consumer::stop_at`].
+    ends: BTreeMap<TopicPartition, i64>,
+    /// The earliest time at which a partition without a leader causes another metadata refresh.
+    refresh_at: Option<Instant>,
     generations: Generations,
     fetching: BTreeMap<ottla_types::BrokerId, InFlightFetch>,
     rebalances: VecDeque<RebalanceEvent>,
@@ -119,6 +123,8 @@ impl Consumer {
             subscription_number: 0,
             joined: None,
             partitions: BTreeMap::new(),
+            ends: BTreeMap::new(),
+            refresh_at: None,
             generations: Generations::default(),
             fetching: BTreeMap::new(),
             rebalances: VecDeque::new(),
@@ -164,7 +170,7 @@ impl Consumer {
             let state = PartitionState::new(Phase::NeedsCommitted, self.generations.next());
             self.partitions.insert(partition, state);
         }
-        self.cluster.request_refresh();
+        self.refresh_at = None;
     }
 
     /// Drops all partitions and leaves the group. Commits first if auto-commit is enabled.
@@ -227,7 +233,7 @@ impl Consumer {
                 self.start_requests();
                 return Ok(polled);
             }
-            if Instant::now() >= deadline {
+            if Instant::now() >= deadline || self.has_stopped() {
                 return Ok(Polled::default());
             }
             self.wait(deadline).await;
@@ -240,6 +246,23 @@ impl Consumer {
         self.look_up(now);
         self.start_fetches(now);
         self.probe_stalled_fetches(now);
+    }
+
+    /// Asks for the metadata that a partition without a known leader needs.
+    fn find_leaders(&mut self, now: Instant) {
+        if self.refresh_at.is_none_or(|at| now >= at) {
+            self.refresh_at = Some(now + self.config.client.retry_backoff_max);
+            self.cluster.request_refresh();
+        }
+    }
+
+    /// Returns whether every partition has been returned up to its offset of [`Consumer::stop_at`].
+    fn has_stopped(&self) -> bool {
+        let has_stopped = |(partition, state): (_, &PartitionState)| {
+            let position = state.position().map(|position| position.offset);
+            position.is_some_and(|position| self.ends.get(partition) == Some(&position))
+        };
+        !self.partitions.is_empty() && self.partitions.iter().all(has_stopped)
     }
 
     async fn wait(&mut self, deadline: Instant) {
@@ -276,6 +299,7 @@ impl Consumer {
         let later = pauses
             .chain(probes)
             .chain(join)
+            .chain(self.refresh_at)
             .chain(self.next_auto_commit);
         later
             .filter(|at| *at > now)

@@ -67,6 +67,12 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    /// Returns the error for a response that omits a requested item.
+    pub(crate) fn missing(name: &str) -> RequestError {
+        let reason = format!("the response does not include {name}");
+        RequestError::Codec(ClientCodecError::Decode(reason))
+    }
+
     /// Returns whether the broker may have processed the request.
     pub const fn may_have_happened(&self) -> bool {
         match self {

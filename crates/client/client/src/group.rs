@@ -2,10 +2,12 @@
 
 mod commit;
 mod coordinator;
+mod many;
 
 pub use commit::{CommittedOffset, GroupOffsets};
-pub(crate) use commit::{Committer, commit, committed};
+pub(crate) use commit::{Committer, FetchOffsets, commit, committed};
 pub(crate) use coordinator::Coordinator;
+pub(crate) use many::{GroupQuery, query_coordinators};
 
 use ottla_wire::ErrorCode;
 
@@ -23,4 +25,15 @@ pub enum GroupError {
     /// The request received no usable response.
     #[error(transparent)]
     Request(RequestError),
+}
+
+impl GroupError {
+    /// Returns whether another attempt may succeed.
+    fn is_retriable(&self) -> bool {
+        match self {
+            GroupError::Rejected(code) => code.is_retriable(),
+            GroupError::TimedOut(_) | GroupError::Request(RequestError::NotSentInTime) => true,
+            GroupError::Request(error) => error.is_retriable(),
+        }
+    }
 }

@@ -37,12 +37,26 @@ pub(crate) struct PartitionQuery<Q> {
     pub(crate) leader_epoch: Option<i32>,
 }
 
-/// Queries each partition's leader, retrying until `deadline`. `build` creates one leader's
-/// request, and `read` splits a response into per-partition results.
+/// How often a query is tried, and its deadline.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Attempts {
+    Until(Instant),
+    /// A retriable error is returned as [`PartitionError::TimedOut`], so it delays no other result.
+    Once(Instant),
+}
+
+impl From<Instant> for Attempts {
+    fn from(deadline: Instant) -> Attempts {
+        Attempts::Until(deadline)
+    }
+}
+
+/// Queries each partition's leader. `build` creates one leader's request, and `read` splits a
+/// response into per-partition results.
 pub(crate) async fn query_leaders<Q, R, T>(
     cluster: &Cluster,
     queries: BTreeMap<TopicPartition, Q>,
-    deadline: Instant,
+    attempts: impl Into<Attempts>,
     build: impl Fn(&[PartitionQuery<Q>], i16) -> R,
     read: impl Fn(R::Response) -> Vec<(TopicPartition, Result<T, ErrorCode>)>,
 ) -> BTreeMap<TopicPartition, Result<T, PartitionError>>
@@ -50,7 +64,7 @@ where
     Q: Clone,
     R: Request,
 {
-    query_leaders_capped(cluster, queries, i16::MAX, deadline, build, read).await
+    query_leaders_capped(cluster, queries, i16::MAX, attempts, build, read).await
 }
 
 /// Like [`query_leaders`], with an API version of at most `cap`.
@@ -58,7 +72,7 @@ pub(crate) async fn query_leaders_capped<Q, R, T>(
     cluster: &Cluster,
     queries: BTreeMap<TopicPartition, Q>,
     cap: i16,
-    deadline: Instant,
+    attempts: impl Into<Attempts>,
     build: impl Fn(&[PartitionQuery<Q>], i16) -> R,
     read: impl Fn(R::Response) -> Vec<(TopicPartition, Result<T, ErrorCode>)>,
 ) -> BTreeMap<TopicPartition, Result<T, PartitionError>>
@@ -71,10 +85,12 @@ where
     let mut pending = queries;
     let mut results = BTreeMap::new();
     let mut last: BTreeMap<TopicPartition, String> = BTreeMap::new();
-    cluster.want(|wanted| {
-        let topics = pending.keys().map(|partition| partition.topic.clone());
-        wanted.topics.extend(topics);
-    });
+    let attempts = attempts.into();
+    let (Attempts::Until(deadline) | Attempts::Once(deadline)) = attempts;
+    let topics = pending.keys().map(|partition| partition.topic.clone());
+    if let Err(error) = cluster.look_up(topics.collect(), deadline).await {
+        tracing::debug!(%error, "metadata request failed");
+    }
     loop {
         let calls = by_leader(cluster, &pending)
             .into_iter()
@@ -119,7 +135,8 @@ where
                 }
             }
         }
-        if pending.is_empty() || Instant::now() >= deadline || cluster.shutdown().is_cancelled() {
+        let is_last = matches!(attempts, Attempts::Once(_)) || Instant::now() >= deadline;
+        if pending.is_empty() || is_last || cluster.shutdown().is_cancelled() {
             break;
         }
         sleep_until(deadline.min(Instant::now() + backoff.next_jittered(rand::random()))).await;

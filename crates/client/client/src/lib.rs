@@ -45,7 +45,7 @@ pub use admin::{
     BrokerVersions, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym,
     ConnectedClients, ElectionType, EventFilter, EventHistory, FeatureRange, FeatureUpdate,
     FetchLimits, FetchedBatches, FetchedLog, FinalizedFeature, GroupDescription, GroupListing,
-    GroupMember, LogDir, LogDirReplica, LogPosition, MemberToRemove, NewTopic,
+    GroupMember, GroupResults, LogDir, LogDirReplica, LogPosition, MemberToRemove, NewTopic,
     PartitionDescription, PlannedReset, ProducerState, QuorumDescription, QuorumReplica,
     QuotaEntity, Reassignment, ReplicaLog, ResetTarget, ShareOffset, TransactionDescription,
     TransactionListing, UpgradeType, VoterEndpoint, explain_risk, limit_events, summarize_events,
@@ -88,8 +88,8 @@ pub use ottla_wire::{
     },
 };
 pub use producer::{
-    Acks, ConfigError, Delivery, DeliveryError, Producer, ProducerConfig, ProducerRecord,
-    RecordMetadata, ReplayError, ReplayRequest, Replayer, SendError, TransactionCause,
-    TransactionConfig, TransactionError, TransactionVersion, TransactionalProducer,
-    partition_for_key,
+    Acks, BatchSize, ConfigError, Delivery, DeliveryError, Producer, ProducerConfig,
+    ProducerRecord, RecordMetadata, ReplayError, ReplayRequest, Replayer, SendError,
+    TransactionCause, TransactionConfig, TransactionError, TransactionVersion,
+    TransactionalProducer, partition_for_key,
 };

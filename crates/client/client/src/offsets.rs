@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use tokio::time::Instant;
-
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -16,7 +14,7 @@ use ottla_wire::{
 use crate::{
     cluster::Cluster,
     error::{check, code},
-    leaders::{PartitionError, PartitionQuery, by_topic, query_leaders, wire_name},
+    leaders::{Attempts, PartitionError, PartitionQuery, by_topic, query_leaders, wire_name},
     metadata::TopicPartition,
 };
 
@@ -86,7 +84,7 @@ pub(crate) async fn list_offsets(
     cluster: &Cluster,
     wanted: BTreeMap<TopicPartition, OffsetSpec>,
     isolation: IsolationLevel,
-    deadline: Instant,
+    attempts: impl Into<Attempts>,
 ) -> Results<ListedOffset> {
     let build = |queries: &[PartitionQuery<OffsetSpec>], version: i16| {
         let topics = by_topic(queries.iter().map(|q| (q.partition.clone(), q)));
@@ -125,35 +123,29 @@ pub(crate) async fn list_offsets(
         }
         read
     };
-    query_leaders(cluster, wanted, deadline, build, read).await
+    query_leaders(cluster, wanted, attempts, build, read).await
 }
 
-/// Resolves a starting offset, falling back to the log end if no record matches the timestamp. The
+/// Resolves starting offsets, falling back to the log end if no record matches the timestamp. The
 /// end is queried first, so that a record appended between the two requests is not skipped.
-pub(crate) async fn find_beginning(
+pub(crate) async fn find_beginnings(
     cluster: &Cluster,
-    partition: &TopicPartition,
-    spec: OffsetSpec,
+    mut wanted: BTreeMap<TopicPartition, OffsetSpec>,
     isolation: IsolationLevel,
-    deadline: Instant,
+    attempts: Attempts,
 ) -> Results<ListedOffset> {
-    let look_up = |spec| {
-        let wanted = BTreeMap::from([(partition.clone(), spec)]);
-        list_offsets(cluster, wanted, isolation, deadline)
-    };
-    if let OffsetSpec::Earliest | OffsetSpec::Latest = spec {
-        return look_up(spec).await;
-    }
-    let mut results = look_up(OffsetSpec::Latest).await;
-    if results.values().any(Result::is_err) {
-        return results;
-    }
-    for (partition, found) in look_up(spec).await {
-        if found.as_ref().is_ok_and(|found| found.offset.is_none()) {
-            continue;
-        }
-        results.insert(partition, found);
-    }
+    let bounds = wanted.iter().map(|(partition, spec)| match spec {
+        OffsetSpec::Earliest => (partition.clone(), OffsetSpec::Earliest),
+        _ => (partition.clone(), OffsetSpec::Latest),
+    });
+    let mut results = list_offsets(cluster, bounds.collect(), isolation, attempts).await;
+    wanted.retain(|partition, spec| {
+        let is_bound = matches!(spec, OffsetSpec::Earliest | OffsetSpec::Latest);
+        !is_bound && results.get(partition).is_some_and(Result::is_ok)
+    });
+    let mut found = list_offsets(cluster, wanted, isolation, attempts).await;
+    found.retain(|_, found| !found.as_ref().is_ok_and(|found| found.offset.is_none()));
+    results.extend(found);
     results
 }
 
@@ -167,7 +159,7 @@ pub(crate) struct EpochEnd {
 pub(crate) async fn epoch_ends(
     cluster: &Cluster,
     epochs: BTreeMap<TopicPartition, i32>,
-    deadline: Instant,
+    attempts: impl Into<Attempts>,
 ) -> Results<EpochEnd> {
     let build = |queries: &[PartitionQuery<i32>], version: i16| {
         let topics = by_topic(queries.iter().map(|q| (q.partition.clone(), q)));
@@ -205,5 +197,5 @@ pub(crate) async fn epoch_ends(
         }
         read
     };
-    query_leaders(cluster, epochs, deadline, build, read).await
+    query_leaders(cluster, epochs, attempts, build, read).await
 }

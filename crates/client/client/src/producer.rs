@@ -7,7 +7,9 @@
 mod accumulator;
 mod batch;
 mod config;
+mod delivery;
 mod identity;
+mod limit;
 mod partitioner;
 mod queue;
 mod record;
@@ -16,17 +18,18 @@ mod request;
 mod sender;
 mod transactional;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout_at},
 };
 
-pub use config::{Acks, ConfigError, ProducerConfig};
+pub use config::{Acks, BatchSize, ConfigError, ProducerConfig};
+pub use delivery::Delivery;
 pub use partitioner::partition_for_key;
-pub use record::{Delivery, DeliveryError, ProducerRecord, RecordMetadata, SendError};
+pub use record::{DeliveryError, ProducerRecord, RecordMetadata, SendError};
 pub use replay::{ReplayError, ReplayRequest, Replayer};
 pub use transactional::{
     TransactionCause, TransactionConfig, TransactionError, TransactionVersion,
@@ -34,16 +37,17 @@ pub use transactional::{
 };
 
 use self::{
-    accumulator::{Accumulator, Closed, SendTimes},
-    partitioner::Partitioner,
-    queue::QueueRules,
+    accumulator::Accumulator, limit::BatchLimit, partitioner::Partitioner, queue::QueueRules,
 };
 use crate::{
     clock::wall_clock_ms,
     cluster::{Cluster, TopicError},
     error::RequestError,
-    metadata::{Metadata, TopicPartition},
+    metadata::{Metadata, Topic, TopicPartition},
 };
+
+/// How many bytes of records are queued in one step, unless a single record is larger.
+const STEP_BYTES_MAX: usize = 64 * 1024;
 
 /// A Kafka producer; cheap to clone and share between tasks.
 ///
@@ -58,7 +62,7 @@ struct Handle {
     shared: Arc<Shared>,
     cluster: Cluster,
     buffer_permits: Arc<Semaphore>,
-    partitioner: Mutex<Partitioner>,
+    partitioners: Mutex<HashMap<Arc<str>, Partitioner>>,
 }
 
 /// State shared between `send` and the sender task. The lock is never held during I/O.
@@ -69,7 +73,7 @@ struct Shared {
 }
 
 impl Producer {
-    /// Creates a producer. It connects when the first record is sent.
+    /// Creates a producer, which connects in the background.
     ///
     /// # Errors
     /// The configuration is invalid.
@@ -83,11 +87,13 @@ impl Producer {
         let needs_producer_id = config.idempotent && !is_transactional;
         let cluster = Cluster::new(config.client.clone());
         cluster.want(|wanted| wanted.create_missing = config.create_missing_topics);
+        let batch_bytes = config.batch_bytes();
         let rules = QueueRules {
             idempotent: config.idempotent,
             in_flight_max: config.in_flight_max,
             linger: config.linger,
-            batch_bytes: config.batch_bytes,
+            limit: BatchLimit::new(*batch_bytes.start(), *batch_bytes.end()),
+            delivery_timeout: config.delivery_timeout,
             retry_backoff: config.client.retry_backoff,
             retry_backoff_max: config.client.retry_backoff_max,
         };
@@ -104,7 +110,7 @@ impl Producer {
                 shared,
                 cluster,
                 buffer_permits,
-                partitioner: Mutex::default(),
+                partitioners: Mutex::default(),
             }),
         })
     }
@@ -114,32 +120,41 @@ impl Producer {
     ///
     /// # Errors
     /// The record was not queued and will not be written.
-    pub async fn send(&self, mut record: ProducerRecord) -> Result<Delivery, SendError> {
+    pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, SendError> {
+        let mut queued = None;
+        self.send_all(&[record], |delivery| queued = Some(delivery))
+            .await?;
+        Ok(queued.expect("the record was queued"))
+    }
+
+    /// Like [`Producer::send`] for each record in turn, at a fraction of the cost. `on_queued` gets
+    /// each record's delivery, and must not use the producer.
+    ///
+    /// # Errors
+    /// The first record without a delivery was not queued, nor any after it.
+    pub async fn send_all(
+        &self,
+        mut records: &[ProducerRecord],
+        mut on_queued: impl FnMut(Delivery),
+    ) -> Result<(), SendError> {
         let handle = &*self.handle;
         let config = &handle.shared.config;
-        let now = Instant::now();
-        let block_until = now + config.block_max;
-        let bytes = record.size_bytes();
-        let limit_bytes = config.request_bytes_max.min(config.buffer_bytes);
-        if bytes > limit_bytes {
-            return Err(SendError::TooLarge { bytes, limit_bytes });
+        while let Some(first) = records.first() {
+            let bytes = first.size_bytes();
+            let limit_bytes = config.record_bytes_max();
+            if bytes > limit_bytes {
+                return Err(SendError::TooLarge { bytes, limit_bytes });
+            }
+            let block_until = Instant::now() + config.block_max;
+            let metadata = handle.metadata(first, block_until).await?;
+            let topic = topic_of(first, &metadata)?;
+            let (count, bytes) = next_step(records, topic, limit_bytes);
+            let permit = handle.reserve_buffer(bytes, block_until).await?;
+            let (step, rest) = records.split_at(count);
+            handle.append(step, topic, permit, &mut on_queued)?;
+            records = rest;
         }
-        let partition = handle.locate(&record, bytes, block_until).await?;
-        let permit = handle.reserve_buffer(bytes, block_until).await?;
-        let timestamp = record.timestamp.unwrap_or_else(wall_clock_ms);
-        record.partition = Some(partition.partition);
-        let (waiter, receiver) = oneshot::channel();
-        let times = SendTimes {
-            now,
-            deadline: now + config.delivery_timeout,
-        };
-        let mut accumulator = handle.shared.accumulator.lock();
-        match accumulator.append(partition, record, timestamp, permit, times, waiter) {
-            Ok(true) => handle.shared.wake.notify_one(),
-            Ok(false) => {}
-            Err(Closed) => return Err(SendError::Closed),
-        }
-        Ok(Delivery { receiver })
+        Ok(())
     }
 
     /// Sends all queued records without lingering, and waits until each is acknowledged or has
@@ -171,74 +186,84 @@ impl Producer {
 }
 
 impl Handle {
-    /// Chooses the partition for a record of `bytes` bytes, waiting for metadata if necessary.
+    /// Chooses the partition for a record, waiting for metadata if necessary.
     async fn locate(
         &self,
         record: &ProducerRecord,
-        bytes: usize,
         deadline: Instant,
     ) -> Result<TopicPartition, SendError> {
         let metadata = self.metadata(record, deadline).await?;
-        match self.partition(record, &metadata, bytes) {
-            // The partition may have been added since the last metadata refresh.
-            Err(SendError::NoSuchPartition(_)) => {
-                let metadata = self.newer_metadata(record, deadline).await?;
-                self.partition(record, &metadata, bytes)
-            }
-            found => found,
-        }
+        let topic = topic_of(record, &metadata)?;
+        let mut partitioners = self.partitioners.lock();
+        let partitioner = partitioners.entry(Arc::clone(&record.topic)).or_default();
+        let number = self.choose(partitioner, topic, record)?;
+        Ok(TopicPartition::new(Arc::clone(&record.topic), number))
     }
 
+    /// Returns metadata with the record's topic.
     async fn metadata(
         &self,
         record: &ProducerRecord,
         deadline: Instant,
     ) -> Result<Arc<Metadata>, SendError> {
-        let topic = self.cluster.topic(&record.topic, deadline).await;
-        topic.map_err(|error| topic_error(record, error))
-    }
-
-    /// Like [`Handle::metadata`], but refreshes the metadata first.
-    async fn newer_metadata(
-        &self,
-        record: &ProducerRecord,
-        deadline: Instant,
-    ) -> Result<Arc<Metadata>, SendError> {
-        let refreshed = self.cluster.refresh(deadline).await;
-        refreshed.map_err(|error| topic_error(record, TopicError::Unreachable(error)))?;
-        self.metadata(record, deadline).await
-    }
-
-    fn partition(
-        &self,
-        record: &ProducerRecord,
-        metadata: &Metadata,
-        bytes: usize,
-    ) -> Result<TopicPartition, SendError> {
-        let to_partition = |number: i32| TopicPartition::new(Arc::clone(&record.topic), number);
-        let Some(topic) = metadata.topic(&record.topic) else {
-            return Err(SendError::NoSuchPartition(to_partition(
-                record.partition.unwrap_or(-1),
-            )));
-        };
-        if let Some(number) = record.partition {
-            let exists = topic.partitions.contains_key(&number);
-            return exists
-                .then(|| to_partition(number))
-                .ok_or_else(|| SendError::NoSuchPartition(to_partition(number)));
+        let failed = |error| topic_error(record, error);
+        let cluster = &self.cluster;
+        let metadata = cluster
+            .topic(&record.topic, deadline)
+            .await
+            .map_err(failed)?;
+        if topic_of(record, &metadata).is_ok() {
+            return Ok(metadata);
         }
-        let sticky_bytes = self.shared.config.batch_bytes;
-        let mut partitioner = self.partitioner.lock();
-        partitioner
-            .choose(
-                &record.topic,
-                topic,
-                record.key.as_deref(),
-                bytes,
-                sticky_bytes,
-            )
-            .map(to_partition)
-            .ok_or_else(|| SendError::NoSuchPartition(to_partition(-1)))
+        // The partition may have been added since the last metadata refresh.
+        let refreshed = cluster.refresh(deadline).await;
+        refreshed.map_err(|error| failed(TopicError::Unreachable(error)))?;
+        cluster.topic(&record.topic, deadline).await.map_err(failed)
+    }
+
+    fn choose(
+        &self,
+        partitioner: &mut Partitioner,
+        topic: &Topic,
+        record: &ProducerRecord,
+    ) -> Result<i32, SendError> {
+        let sticky_bytes = *self.shared.config.batch_bytes().start();
+        let key = record.key.as_deref();
+        let chosen = || partitioner.choose(topic, key, record.size_bytes(), sticky_bytes);
+        let number = record.partition.or_else(chosen);
+        number.ok_or_else(|| no_such_partition(record))
+    }
+
+    /// Queues records of one topic. `permit` holds the buffer space of all of them.
+    fn append(
+        &self,
+        records: &[ProducerRecord],
+        topic: &Topic,
+        mut permit: OwnedSemaphorePermit,
+        on_queued: &mut impl FnMut(Delivery),
+    ) -> Result<(), SendError> {
+        let now = Instant::now();
+        let now_ms = wall_clock_ms();
+        let mut partition = TopicPartition::new(Arc::clone(&records[0].topic), 0);
+        let mut partitioners = self.partitioners.lock();
+        let partitioner = partitioners
+            .entry(Arc::clone(&partition.topic))
+            .or_default();
+        let mut accumulator = self.shared.accumulator.lock();
+        if accumulator.is_closed {
+            return Err(SendError::Closed);
+        }
+        for record in records {
+            partition.partition = self.choose(partitioner, topic, record)?;
+            let share = permit.split(record.size_bytes());
+            let share = share.expect("the permit covers every record");
+            let timestamp = record.timestamp.unwrap_or(now_ms);
+            on_queued(accumulator.append(&partition, record, timestamp, share, now));
+        }
+        if std::mem::take(&mut accumulator.has_news) {
+            self.shared.wake.notify_one();
+        }
+        Ok(())
     }
 
     async fn reserve_buffer(
@@ -254,6 +279,43 @@ impl Handle {
             Err(_) => Err(SendError::BufferFull),
         }
     }
+}
+
+/// Returns the record's topic, if it has the partition that the record names.
+fn topic_of<'a>(record: &ProducerRecord, metadata: &'a Metadata) -> Result<&'a Topic, SendError> {
+    let topic = metadata.topic(&record.topic);
+    let topic = topic.filter(|topic| has_partition(topic, record));
+    topic.ok_or_else(|| no_such_partition(record))
+}
+
+fn has_partition(topic: &Topic, record: &ProducerRecord) -> bool {
+    let named = record.partition;
+    named.is_none_or(|number| topic.partitions.contains_key(&number))
+}
+
+fn no_such_partition(record: &ProducerRecord) -> SendError {
+    let number = record.partition.unwrap_or(-1);
+    SendError::NoSuchPartition(TopicPartition::new(Arc::clone(&record.topic), number))
+}
+
+/// Returns the count and the size of the records that can be queued together: the first one, which
+/// the caller has checked, and those after it that need no other metadata and are not too large.
+fn next_step(records: &[ProducerRecord], topic: &Topic, limit_bytes: usize) -> (usize, usize) {
+    let first = &records[0];
+    let mut count = 1;
+    let mut bytes = first.size_bytes();
+    for record in &records[1..] {
+        let more = bytes + record.size_bytes();
+        if more > limit_bytes.min(STEP_BYTES_MAX)
+            || record.topic != first.topic
+            || !has_partition(topic, record)
+        {
+            break;
+        }
+        count += 1;
+        bytes = more;
+    }
+    (count, bytes)
 }
 
 fn topic_error(record: &ProducerRecord, error: TopicError) -> SendError {

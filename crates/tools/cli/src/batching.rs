@@ -11,9 +11,6 @@ pub(crate) struct Batching {
     /// Compression codec
     #[arg(long, short = 'z', value_enum, default_value_t = Compression::None)]
     pub(crate) compression: Compression,
-    /// Uncompressed batch size at which a batch is sent immediately
-    #[arg(long, value_name = "BYTES", default_value_t = 16 * 1024)]
-    pub(crate) batch_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -59,7 +56,6 @@ impl Batching {
         };
         let mut config = ProducerConfig::new(client).acks(acks);
         config.compression = self.compression.codec();
-        config.batch_bytes = self.batch_bytes;
         config
     }
 }

@@ -16,7 +16,7 @@ use std::{
 use clap::{Args, ValueEnum};
 use ottla_bench::{Bench, BenchError, Plan, Report};
 use ottla_client::{
-    ConsumerConfig, ProducerConfig, ReplayError, TransactionConfig, TransactionVersion,
+    BatchSize, ConsumerConfig, ProducerConfig, ReplayError, TransactionConfig, TransactionVersion,
 };
 
 use self::{progress::Progress, summary::Summary, topic::BenchTopic};
@@ -106,6 +106,9 @@ pub struct BenchArguments {
     record_bytes: usize,
     #[command(flatten)]
     batching: Batching,
+    /// Uncompressed batch size at which a batch is sent immediately
+    #[arg(long, value_name = "BYTES", default_value_t = BatchSize::DEFAULT_BYTES)]
+    batch_bytes: usize,
     /// Maximum time to wait for a batch to fill; not for replay (default: 5ms)
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     linger: Option<Duration>,
@@ -217,12 +220,12 @@ impl BenchArguments {
     }
 
     fn request_bytes(&self) -> usize {
-        let batch_bytes = self.batching.batch_bytes.max(self.record_bytes);
+        let batch_bytes = self.batch_bytes.max(self.record_bytes);
         batch_bytes.saturating_mul(self.request_partitions.get())
     }
 
     fn batch_records(&self) -> usize {
-        let records = self.batching.batch_bytes.checked_div(self.record_bytes);
+        let records = self.batch_bytes.checked_div(self.record_bytes);
         records.unwrap_or(0).max(1)
     }
 
@@ -278,6 +281,7 @@ impl BenchArguments {
             .config(client_config(&self.common.connection)?);
         let request_bytes = self.record_bytes.saturating_add(OVERHEAD_BYTES);
         config.idempotent &= !self.no_idempotence;
+        config.batch_size = BatchSize::Fixed(self.batch_bytes);
         config.linger = self.linger();
         config.request_bytes_max = config.request_bytes_max.max(request_bytes);
         config.buffer_bytes = config.buffer_bytes.max(request_bytes.saturating_mul(2));

@@ -56,6 +56,8 @@ Only committed records are printed. --until implies --until-end, and --from-begi
 is given. The exit code is also 0 after Ctrl-C or when the output pipe is closed.";
 
 const POLL_RECORDS_MAX: usize = 500;
+/// The size of a pipe's buffer.
+const OUTPUT_BYTES: usize = 64 << 10;
 
 /// Arguments of `ottla consume`.
 #[derive(Debug, Args)]
@@ -246,6 +248,7 @@ pub(crate) async fn run(mut arguments: ConsumeArguments) -> Outcome {
 }
 
 async fn begin(consumer: &mut Consumer, arguments: &ConsumeArguments, plan: &Plan) -> Outcome {
+    consumer.stop_at(plan.ends.clone());
     if arguments.group.is_some() {
         let topics = arguments.topics.iter().map(String::as_str);
         return consumer.subscribe(topics).await.map_err(failure);
@@ -326,13 +329,13 @@ impl ConsumeLoop {
             format: &self.format,
             timeout: self.arguments.connection.timeout,
         };
-        let outputs = last.find(count, &self.plan.logs).await?;
-        let mut out = io::BufWriter::new(io::stdout().lock());
-        for output in outputs {
+        let mut outputs = last.find(count, &self.plan.logs).await?;
+        let mut out = io::BufWriter::with_capacity(OUTPUT_BYTES, io::stdout().lock());
+        for output in outputs.oldest_first() {
             if self.remaining == Some(0) {
                 break;
             }
-            out.write_all(&output)?;
+            out.write_all(output)?;
             self.remaining = self.remaining.map(|remaining| remaining - 1);
         }
         out.flush()?;

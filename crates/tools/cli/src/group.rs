@@ -1,8 +1,9 @@
 //! `ottla group` and the dispatch of its subcommands.
 
-pub(crate) mod describe;
+mod describe;
 mod diagnosis;
 mod list;
+pub(crate) mod lookup;
 mod remove;
 mod reset;
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod deliveries;
 mod encode;
+pub(crate) mod feed;
 pub(crate) mod input;
 mod record;
 pub(crate) mod sink;
@@ -9,15 +10,17 @@ pub(crate) mod sink;
 use std::{io::IsTerminal as _, path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
+use futures::FutureExt as _;
 use ottla_client::{
-    ErrorCode, ProducerConfig, ProducerRecord, SendError, TopicError, TransactionConfig,
+    BatchSize, ErrorCode, ProducerConfig, SendError, TopicError, TransactionConfig,
 };
 use tokio::{sync::mpsc, time::Instant};
 
 use self::{
-    deliveries::{DeliveryStats, InFlight},
+    deliveries::DeliveryStats,
     encode::Encoding,
-    input::{Line, Mark, Unit},
+    feed::Feed,
+    input::{Mark, Unit},
     record::LineParser,
     sink::Sink,
 };
@@ -57,8 +60,6 @@ Exit code 1 if any record was not acknowledged; 130 after an interrupt.";
 
 /// Default maximum record size, matching the client and broker defaults.
 const RECORD_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of records awaiting a delivery result.
-pub(crate) const IN_FLIGHT_MAX: usize = 50_000;
 
 /// Arguments of `ottla produce`.
 #[derive(Debug, Args)]
@@ -103,11 +104,15 @@ pub struct ProduceArguments {
     encoding: Encoding,
     #[command(flatten)]
     batching: Batching,
+    /// Uncompressed batch size at which a batch is sent immediately (default: 16384; with
+    /// `--acks all`, up to 1000000 while records wait)
+    #[arg(long, value_name = "BYTES")]
+    batch_bytes: Option<usize>,
     /// Maximum record size
     #[arg(long, value_name = "BYTES", default_value_t = RECORD_BYTES_MAX)]
     max_record_bytes: usize,
-    /// Timeout for delivering a record, including retries; the command stops at the first such
-    /// failure (default: 2m, or --timeout if that is below 30s)
+    /// Time for which a partition may acknowledge none of its waiting records, including retries;
+    /// the command stops at the first such failure (default: 2m, or --timeout if that is below 30s)
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     delivery_timeout: Option<Duration>,
     /// Send all input in one transaction, which is aborted on any error or interrupt
@@ -159,8 +164,11 @@ impl ProduceArguments {
 }
 
 pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
-    let limit = arguments.delivery_timeout();
-    check_topic(&arguments).await?;
+    // The check runs beside the producer, which creates no topic, and explains its failures better.
+    let checked = check_topic(&arguments).boxed_local().shared();
+    if arguments.transactional_id.is_some() {
+        checked.clone().await?; // A typo must not fence another producer.
+    }
     let encoders = arguments
         .encoding
         .load(&arguments.common.connection)
@@ -182,30 +190,28 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
     let mut sink = Sink::open(producer_config(&arguments)?, transaction).await?;
     let mut signals = Signals::new()?;
     let began = Instant::now();
-    let (accepted, mut deliveries) = mpsc::channel(IN_FLIGHT_MAX);
+    let (accepted, mut deliveries) = Feed::channel();
     let total = input.size_bytes.map_or(Total::UnknownBytes, Total::Bytes);
     let is_typed = input.size_bytes.is_none() && std::io::stdin().is_terminal();
     let progress = Progress::new(total, arguments.quiet || is_typed);
     let stats = DeliveryStats::default();
     let feeding = async {
-        let mut feed = Feed {
-            sink: &mut sink,
-            parser: &mut parser,
-            accepted,
-            stats: &stats,
-            progress: &progress,
+        let feed = Feed::new(&mut sink, &stats, accepted, send_failure);
+        let sending = async {
+            let sent = send_all(feed, &mut parser, &mut input.lines, &progress).await;
+            checked.clone().await.and(sent)
         };
         let fed = tokio::select! {
-            () = stats.timed_out.notified() => Err(Failure::failed("the rest of the input was not sent")),
-            fed = feed.send_all(&mut input.lines) => fed,
+            () = stats.timed_out() => Err(Failure::failed("the rest of the input was not sent")),
+            Err(failure) = checked.clone() => Err(failure),
+            fed = sending => fed,
             () = signals.next() => Err(Failure::new(
                 Exit::Interrupted,
                 "interrupted: only the input read so far was sent",
             )),
         };
-        drop(feed);
         let finished = tokio::select! {
-            finished = sink.finish(fed, if stats.has_timed_out() { Duration::ZERO } else { limit }) => finished,
+            finished = sink.finish(fed, &stats) => finished,
             () = signals.next() => Err(Failure::new(
                 Exit::Interrupted,
                 "interrupted twice: some records were not delivered",
@@ -217,6 +223,11 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
     let counting = deliveries::count(&mut deliveries, &stats);
     let (fed, ()) = tokio::join!(feeding, counting);
     drop(progress);
+    if let Some(Err(failure)) = checked.peek()
+        && stats.delivered() + stats.failed() == 0
+    {
+        return Err(failure.clone());
+    }
     report(&arguments, &stats, began.elapsed())?;
     stats.outcome(fed)
 }
@@ -238,79 +249,35 @@ async fn check_topic(arguments: &ProduceArguments) -> Outcome {
     })
 }
 
-/// Converts input lines to records and sends them to the producer.
-struct Feed<'a> {
-    sink: &'a mut Sink,
-    parser: &'a mut LineParser,
-    accepted: mpsc::Sender<InFlight>,
-    stats: &'a DeliveryStats,
-    progress: &'a Progress,
-}
-
-impl Feed<'_> {
-    async fn send_all(&mut self, lines: &mut mpsc::Receiver<input::Chunk>) -> Outcome {
-        while let Some(chunk) = lines.recv().await {
-            let chunk = chunk?;
-            for line in chunk.lines {
-                self.send_line(line).await?;
+/// Converts input lines to records and sends them. A parse error stops the command, because the
+/// remaining lines are probably malformed too.
+async fn send_all(
+    mut feed: Feed<'_>,
+    parser: &mut LineParser,
+    chunks: &mut mpsc::Receiver<input::Chunk>,
+    progress: &Progress,
+) -> Outcome {
+    while let Some(chunk) = chunks.recv().await {
+        let chunk = chunk?;
+        for (line, index) in chunk.iter().zip(0..) {
+            let record = match line {
+                Ok(line) if parser.skips(&line) => continue,
+                Ok(line) => parser
+                    .record(&line)
+                    .await
+                    .map_err(|reason| feed.malformed(&chunk.start.after(index), &reason)),
+                Err(failure) => Err(failure),
+            };
+            match record.map(|record| feed.push(index, record)) {
+                Ok(false) => {}
+                Ok(true) => feed.send(&chunk.start).await?,
+                Err(failure) => return feed.send(&chunk.start).await.and(Err(failure)),
             }
-            self.progress.advance(chunk.bytes_read, || {
-                let records = counted(self.stats.delivered(), "record");
-                match self.stats.failed() {
-                    0 => records,
-                    failed => format!("{records}, {failed} failed"),
-                }
-            });
         }
-        Ok(())
+        feed.send(&chunk.start).await?;
+        progress.advance(chunk.bytes_read, || feed.summary());
     }
-
-    /// Sends one line. A parse error stops the command, because the remaining lines are probably
-    /// malformed too.
-    async fn send_line(&mut self, line: Line) -> Outcome {
-        let location = line.location;
-        if self.parser.skips(&line.bytes) {
-            return Ok(());
-        }
-        let record = self.parser.record(&line.bytes).await.map_err(|reason| {
-            let failure = Failure::failed(format!("{location}: {reason}"));
-            match self.sink {
-                Sink::Plain(_) => failure.hint("any records before it were delivered"),
-                Sink::Transaction(_) => failure,
-            }
-        })?;
-        let bytes = size(&record);
-        let sent = match self.sink {
-            Sink::Plain(producer) => producer.send(record).await,
-            Sink::Transaction(producer) => Ok(producer.send(record).await?),
-        };
-        match sent {
-            Ok(delivery) => {
-                let in_flight = InFlight {
-                    location,
-                    bytes,
-                    delivery,
-                };
-                // The delivery counter runs until this sender is dropped, so the send cannot fail.
-                let _ = self.accepted.send(in_flight).await;
-                Ok(())
-            }
-            Err(SendError::TooLarge { bytes, limit_bytes }) => {
-                let reason = format!(
-                    "a record of {bytes} bytes is over the limit of {limit_bytes}: \
-                     --max-record-bytes raises it, and the topic's max.message.bytes must allow it"
-                );
-                self.stats.record_failure(&location, &reason);
-                Ok(())
-            }
-            Err(error) => Err(send_failure(&error).context(location)),
-        }
-    }
-}
-
-fn size(record: &ProducerRecord) -> u64 {
-    let length = |field: &Option<bytes::Bytes>| field.as_ref().map_or(0, bytes::Bytes::len);
-    (length(&record.key) + length(&record.value)) as u64
+    Ok(())
 }
 
 pub(crate) fn send_failure(error: &SendError) -> Failure {
@@ -325,13 +292,20 @@ pub(crate) fn send_failure(error: &SendError) -> Failure {
         SendError::BufferFull => {
             failure.hint("the send buffer is not draining: check `ottla cluster health`")
         }
-        SendError::Topic { .. } | SendError::TooLarge { .. } | SendError::Closed => failure,
+        SendError::TooLarge { .. } => Failure::failed(format!(
+            "{error}: --max-record-bytes raises it, and the topic's max.message.bytes must allow it"
+        )),
+        SendError::Topic { .. } | SendError::Closed => failure,
     }
 }
 
 fn producer_config(arguments: &ProduceArguments) -> Outcome<ProducerConfig> {
     let client = client_config(&arguments.common.connection)?;
     let mut config = arguments.batching.config(client);
+    config.batch_size = arguments
+        .batch_bytes
+        .map(BatchSize::Fixed)
+        .unwrap_or_default();
     config.request_bytes_max = arguments.max_record_bytes;
     config.buffer_bytes = config.buffer_bytes.max(2 * arguments.max_record_bytes);
     config.delivery_timeout = arguments.delivery_timeout();

@@ -77,8 +77,9 @@ impl Reader {
 
     /// Allows the offsets of `records` to be committed. The caller must have flushed their output.
     pub(crate) fn mark_printed(&mut self, records: &[ConsumerRecord]) {
-        for record in records {
-            self.printed.record(record);
+        let runs = records.chunk_by(|one, next| one.partition == next.partition);
+        for last in runs.filter_map(<[_]>::last) {
+            self.printed.record(last);
         }
     }
 

@@ -52,11 +52,25 @@ pub enum Timestamp {
 pub struct Field<'a> {
     name: &'static str,
     json: Option<&'a str>,
+    /// The line that `json` is a part of, if the field's bytes can share its memory.
+    line: Option<&'a Bytes>,
     bytes: Option<Bytes>,
     schema: Option<SchemaName>,
 }
 
 impl InputRecord<'_> {
+    /// Like [`InputRecord::parse`], but a key or value without escapes shares the line's memory.
+    ///
+    /// # Errors
+    /// The line is not a JSON object with the fields of a record.
+    pub fn parse_shared(line: &Bytes) -> Result<InputRecord<'_>, TextError> {
+        let mut record = InputRecord::parse(line)?;
+        for field in record.key.iter_mut().chain([&mut record.value]) {
+            field.line = Some(line);
+        }
+        Ok(record)
+    }
+
     /// Parses one line.
     ///
     /// # Errors
@@ -121,6 +135,7 @@ impl<'a> Field<'a> {
         Ok((json.is_some() || bytes.is_some()).then(|| Field {
             name,
             json: json.map(RawValue::get),
+            line: None,
             bytes: bytes.map(Bytes::from),
             schema,
         }))
@@ -139,6 +154,7 @@ impl<'a> Field<'a> {
     /// # Errors
     /// The JSON and the bytes disagree.
     pub fn into_bytes(self) -> Result<Option<Bytes>, TextError> {
+        let line = self.line;
         match (self.json, self.bytes) {
             (None, bytes) => Ok(bytes),
             (Some(json), Some(bytes)) => {
@@ -149,10 +165,11 @@ impl<'a> Field<'a> {
                 Err(TextError::Edited(self.name))
             }
             (Some("null"), None) => Ok(None),
-            (Some(json), None) if json.starts_with('"') => {
+            (Some(json), None) if !json.starts_with('"') => Ok(Some(part_of(line, json))),
+            (Some(json), None) if json.contains('\\') => {
                 Ok(Some(serde_json::from_str::<String>(json)?.into()))
             }
-            (Some(json), None) => Ok(Some(Bytes::copy_from_slice(json.as_bytes()))),
+            (Some(json), None) => Ok(Some(part_of(line, &json[1..json.len() - 1]))),
         }
     }
 
@@ -162,7 +179,7 @@ impl<'a> Field<'a> {
     pub fn into_json(self) -> Option<Bytes> {
         match self.json {
             Some("null") if self.schema.is_none() => None,
-            Some(json) => Some(Bytes::copy_from_slice(json.as_bytes())),
+            Some(json) => Some(part_of(self.line, json)),
             None => self.bytes,
         }
     }
@@ -202,6 +219,13 @@ impl<'a> Field<'a> {
             return Err(TextError::Edited(self.name));
         }
         Ok(Some(bytes))
+    }
+}
+
+fn part_of(line: Option<&Bytes>, text: &str) -> Bytes {
+    match line {
+        Some(line) => line.slice_ref(text.as_bytes()),
+        None => Bytes::copy_from_slice(text.as_bytes()),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Writes a record as JSON.
 
+use std::borrow::Cow;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ottla_records::{Header, Record};
 use ottla_schema::{Format, Schema};
@@ -146,7 +148,7 @@ impl Object<'_> {
         // A JSON Schema payload keeps its own spaces, which usually makes the line exact.
         let own = (schema.format() == Format::Json).then(|| {
             let prefix = id_header.map_or_else(|| identifier(frame.id).len(), |_| 0);
-            on_one_line(&String::from_utf8_lossy(&data[prefix..]))
+            on_one_line(&String::from_utf8_lossy(&data[prefix..])).into_owned()
         });
         let json = own.as_deref().unwrap_or(json);
         self.raw(name, json);
@@ -169,6 +171,10 @@ fn is_nested_json(text: &str) -> bool {
 }
 
 /// Valid JSON has line breaks only between tokens, so they can become spaces.
-pub(crate) fn on_one_line(json: &str) -> String {
-    json.trim_ascii().replace(['\r', '\n'], " ")
+pub(crate) fn on_one_line(json: &str) -> Cow<'_, str> {
+    let json = json.trim_ascii();
+    match memchr::memchr2(b'\r', b'\n', json.as_bytes()) {
+        Some(_) => json.replace(['\r', '\n'], " ").into(),
+        None => json.into(),
+    }
 }

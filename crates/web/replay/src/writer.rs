@@ -76,8 +76,8 @@ impl Writer {
         mut on_result: impl FnMut(&SourcedRecord, Result<(), &TransactionCause>) -> Result<(), E>,
     ) -> Result<(), E> {
         // A rejection fails a whole transaction. To find its record, start again with one copy, and
-        // double the count after each success. That aborts few records, which `read_uncommitted`
-        // consumers see.
+        // double the count after each success. `read_uncommitted` consumers see the records of
+        // each aborted attempt.
         let mut count = copies.len();
         loop {
             let (next, rest) = copies.split_at(count.min(copies.len()));
@@ -89,9 +89,9 @@ impl Writer {
             } else {
                 passed.collect()
             };
-            let records = next.iter().map(|copy| copy.record.clone());
+            let records = Vec::from_iter(next.iter().map(|copy| copy.record.clone()));
             let written = async {
-                self.send(records.collect()).await?;
+                self.send(&records).await?;
                 self.commit(offsets).await
             };
             match written.await {
@@ -123,11 +123,9 @@ impl Writer {
     ///
     /// # Errors
     /// The transaction cannot commit.
-    pub async fn send(&mut self, records: Vec<ProducerRecord>) -> Result<(), WriteError> {
+    pub async fn send(&mut self, records: &[ProducerRecord]) -> Result<(), WriteError> {
         self.begin()?;
-        for record in records {
-            drop(self.producer.send(record).await?);
-        }
+        self.producer.send_all(records, drop).await?;
         self.producer.flush().await;
         Ok(())
     }

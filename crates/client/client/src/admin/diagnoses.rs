@@ -12,7 +12,10 @@ use crate::error::code;
 const TIMEOUT_MAX: Duration = Duration::from_secs(6);
 
 impl Admin {
-    /// Measures and diagnoses up to 100 named groups, or with `None` returns the last sample of every
+    /// The most groups that one call of [`Admin::diagnose_groups`] may name.
+    pub const DIAGNOSED_GROUPS_MAX: usize = 100;
+
+    /// Measures and diagnoses the named groups, or with `None` returns the last sample of every
     /// group that the caller may describe. A group that does not exist is returned only if a client
     /// is trying to join it. A group is also missing if its coordinator is among the unreachable
     /// brokers of the response.

@@ -1,16 +1,15 @@
-//! Groups: listing, describing, deleting, and their offsets.
+//! Groups: listing, deleting, and their offsets.
 
 use std::collections::BTreeMap;
 
-use futures::{FutureExt, future::try_join_all};
+use futures::future::try_join_all;
 
 use ottla_types::{BrokerId, GroupState, GroupType, Reported};
 use ottla_wire::{
     ErrorCode,
     messages::{
-        DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
-        GroupId, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest, OffsetDeleteRequest,
-        OffsetDeleteResponse,
+        DeleteGroupsRequest, DeleteGroupsResponse, GroupId, LeaveGroupRequest, LeaveGroupResponse,
+        ListGroupsRequest, OffsetDeleteRequest, OffsetDeleteResponse,
         leave_group_request::MemberIdentity,
         offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
     },
@@ -19,11 +18,16 @@ use ottla_wire::{
 use super::{Admin, AdminError, BrokerError, check_item, route::missing_in_response};
 use crate::{
     cluster::ConnectionKind,
-    error::{RequestError, code},
-    group::{self, CommittedOffset, Committer, Coordinator, GroupError},
+    error::{check, code},
+    group::{
+        self, CommittedOffset, Committer, Coordinator, FetchOffsets, GroupQuery, query_coordinators,
+    },
     leaders::{by_topic, text, wire_name},
     metadata::TopicPartition,
 };
+
+/// A result for each of the groups that were named, by group id.
+pub type GroupResults<T> = BTreeMap<String, Result<T, AdminError>>;
 
 /// A group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,95 +112,25 @@ impl Admin {
         Ok(groups.collect())
     }
 
-    /// Describes a group of any type and its members.
-    ///
-    /// # Errors
-    /// The request failed or was rejected.
-    pub async fn describe_group(&self, name: &str) -> Result<GroupDescription, AdminError> {
-        let build =
-            |_version: i16| DescribeGroupsRequest::default().with_groups(vec![GroupId(text(name))]);
-        let error_of = |response: &DescribeGroupsResponse| {
-            response
-                .groups
-                .first()
-                .map_or(ErrorCode::None, |group| code(group.error_code))
-        };
-        let coordinator = self.coordinator(name);
-        let result = coordinator
-            .call(ConnectionKind::Control, self.deadline(), build, error_of)
-            .await;
-        let response = match result {
-            Ok(response) => response,
-            Err(error @ GroupError::Rejected(ErrorCode::GroupIdNotFound)) => {
-                // DescribeGroups knows only classic groups, so try the API of each other group
-                // type.
-                let others = [
-                    self.describe_consumer_group(&coordinator, name).boxed(),
-                    self.describe_share_group(&coordinator, name).boxed(),
-                    self.describe_streams_group(&coordinator, name).boxed(),
-                ];
-                for describe in others {
-                    match describe.await {
-                        Err(
-                            AdminError::Request(RequestError::UnsupportedVersion { .. })
-                            | AdminError::Rejected(BrokerError {
-                                code: ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion,
-                                ..
-                            }),
-                        ) => {}
-                        described => return described,
-                    }
-                }
-                return Err(error.into());
-            }
-            Err(error) => return Err(error.into()),
-        };
-        let group = response
-            .groups
-            .into_iter()
-            .next()
-            .ok_or_else(|| missing_in_response(name))?;
-        check_item(group.error_code, group.error_message.as_ref())?;
-        let is_consumer = &*group.protocol_type == "consumer";
-        let members = group.members.into_iter().map(|member| GroupMember {
-            member_id: member.member_id.to_string(),
-            instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
-            client_id: member.client_id.to_string(),
-            client_host: member.client_host.to_string(),
-            assignment: if is_consumer {
-                crate::consumer::decode_assignment(member.member_assignment).unwrap_or_default()
-            } else {
-                Vec::new()
-            },
-        });
-        Ok(GroupDescription {
-            kind: GroupType::Classic,
-            state: Reported::from_name(&group.group_state),
-            protocol_type: group.protocol_type.to_string(),
-            protocol: group.protocol_data.to_string(),
-            members: members.collect(),
-        })
-    }
-
     /// Deletes a group without members, and its offsets.
     ///
     /// # Errors
     /// The request failed or was rejected.
     pub async fn delete_group(&self, name: &str) -> Result<(), AdminError> {
-        let build = |_version: i16| {
-            DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(name))])
-        };
-        let error_of = |response: &DeleteGroupsResponse| {
-            response
-                .results
-                .first()
-                .map_or(ErrorCode::None, |group| code(group.error_code))
-        };
-        let coordinator = self.coordinator(name);
-        coordinator
-            .call(ConnectionKind::Control, self.deadline(), build, error_of)
-            .await?;
-        Ok(())
+        only(self.delete_groups(&[name]).await, name)
+    }
+
+    /// Like [`Admin::delete_group`] for each of `names`, with a few requests for all.
+    pub async fn delete_groups(&self, names: &[&str]) -> GroupResults<()> {
+        self.query_groups(names, &Delete).await
+    }
+
+    /// Returns all committed offsets of each of `names`, with a few requests for all.
+    pub async fn offsets_of_groups(
+        &self,
+        names: &[&str],
+    ) -> GroupResults<BTreeMap<TopicPartition, CommittedOffset>> {
+        self.query_groups(names, &FetchOffsets(None)).await
     }
 
     /// Returns a group's committed offsets for `partitions`, or for all partitions if `None`.
@@ -332,5 +266,47 @@ impl Admin {
 
     pub(super) fn coordinator(&self, group: &str) -> Coordinator {
         Coordinator::new(self.cluster.clone(), group)
+    }
+
+    pub(super) async fn query_groups<Q: GroupQuery>(
+        &self,
+        names: &[&str],
+        query: &Q,
+    ) -> GroupResults<Q::Output> {
+        let results = query_coordinators(&self.cluster, names, query, self.deadline()).await;
+        let results = results.into_iter();
+        results
+            .map(|(name, result)| (name, result.map_err(Into::into)))
+            .collect()
+    }
+}
+
+/// Returns the result of the only group that was asked for.
+pub(super) fn only<T>(mut results: GroupResults<T>, name: &str) -> Result<T, AdminError> {
+    results
+        .remove(name)
+        .ok_or_else(|| missing_in_response(name))?
+}
+
+pub(super) fn group_ids(names: &[&str]) -> Vec<GroupId> {
+    names.iter().map(|name| GroupId(text(name))).collect()
+}
+
+struct Delete;
+
+impl GroupQuery for Delete {
+    type Request = DeleteGroupsRequest;
+    type Output = ();
+
+    fn build(&self, groups: &[&str], _version: i16) -> DeleteGroupsRequest {
+        DeleteGroupsRequest::default().with_groups_names(group_ids(groups))
+    }
+
+    fn read(
+        response: DeleteGroupsResponse,
+        _groups: &[&str],
+    ) -> Vec<(String, Result<(), ErrorCode>)> {
+        let rows = response.results.iter();
+        Vec::from_iter(rows.map(|row| (row.group_id.0.to_string(), check(row.error_code))))
     }
 }

@@ -141,8 +141,14 @@ impl Admin {
             })
             .await?;
         let FetchedBatches { bytes, aborted } = FetchedBatches::new(row);
-        let decoded =
-            decode(partition, &bytes, offset, Some(&aborted), BATCH_BYTES_MAX).map_err(corrupt)?;
+        let decoded = decode(
+            partition,
+            &bytes,
+            offset..i64::MAX,
+            Some(&aborted),
+            BATCH_BYTES_MAX,
+        )
+        .map_err(corrupt)?;
         Ok((
             decoded.records,
             decoded.next.map_or(offset, |(next, _)| next),

@@ -50,8 +50,22 @@ impl Admin {
         current: &BTreeMap<TopicPartition, Option<i64>>,
         target: ResetTarget,
     ) -> Result<Vec<PlannedReset>, (TopicPartition, AdminError)> {
+        let mut plans = self.plan_resets(&[current], target).await?;
+        Ok(plans.pop().unwrap_or_default())
+    }
+
+    /// Like [`Admin::plan_reset`] for each of several groups, with the requests of one.
+    ///
+    /// # Errors
+    /// The first partition whose offsets could not be listed, with the cause.
+    pub async fn plan_resets(
+        &self,
+        groups: &[&BTreeMap<TopicPartition, Option<i64>>],
+        target: ResetTarget,
+    ) -> Result<Vec<Vec<PlannedReset>>, (TopicPartition, AdminError)> {
         let list = |spec| async move {
-            let wanted = current.keys().map(|key| (key.clone(), spec)).collect();
+            let partitions = groups.iter().flat_map(|current| current.keys());
+            let wanted = partitions.map(|key| (key.clone(), spec)).collect();
             let mut offsets = BTreeMap::new();
             for (partition, listed) in self
                 .list_offsets(wanted, IsolationLevel::ReadUncommitted)
@@ -70,7 +84,7 @@ impl Admin {
             ResetTarget::Time(time) => list(OffsetSpec::Timestamp(time)).await?,
             _ => BTreeMap::new(),
         };
-        let plan = current.iter().map(|(partition, &current)| {
+        let plan = |(partition, &current): (&TopicPartition, &Option<i64>)| {
             let known = PartitionOffsets {
                 current,
                 earliest: earliest.get(partition).copied().unwrap_or(0),
@@ -83,8 +97,11 @@ impl Admin {
                 latest: known.latest,
                 outcome: new_offset(target, known),
             }
-        });
-        Ok(plan.collect())
+        };
+        let plans = groups
+            .iter()
+            .map(|current| current.iter().map(plan).collect());
+        Ok(plans.collect())
     }
 }
 

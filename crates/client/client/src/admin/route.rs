@@ -237,7 +237,5 @@ pub(super) fn check_response(
 
 /// Returns the error for a response that omits a requested item.
 pub(super) fn missing_in_response(name: &str) -> AdminError {
-    AdminError::Request(RequestError::Codec(ottla_wire::ClientCodecError::Decode(
-        format!("the response does not include {name}"),
-    )))
+    RequestError::missing(name).into()
 }

@@ -5,16 +5,16 @@ use ottla_types::{GroupType, Reported};
 use ottla_wire::{
     ErrorCode,
     messages::{
-        GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+        StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
         streams_group_describe_response::{DescribedGroup, Subtopology, TopologyDescriptionNode},
     },
 };
 
-use super::{Admin, AdminError, GroupDescription, GroupMember, route::missing_in_response};
-use crate::{
-    cluster::ConnectionKind, error::code, group::Coordinator, leaders::text,
-    metadata::TopicPartition,
+use super::{
+    Admin, AdminError,
+    groups::{GroupDescription, GroupMember, GroupResults, group_ids, only},
 };
+use crate::{error::check, group::GroupQuery, metadata::TopicPartition};
 
 impl Admin {
     /// Returns the titles and nodes of an application's subtopologies and global stores (KIP-1331).
@@ -27,8 +27,10 @@ impl Admin {
         &self,
         name: &str,
     ) -> Result<Vec<(String, Vec<TopologyDescriptionNode>)>, AdminError> {
-        let coordinator = Coordinator::new(self.cluster.clone(), name);
-        let group = self.streams_group(&coordinator, name, true).await?;
+        let group = only(
+            self.query_groups(&[name], &Describe::WithTopology).await,
+            name,
+        )?;
         let description = group.topology_description.unwrap_or_default();
         let own = description.subtopologies.into_iter();
         let own = own.map(|subtopology| {
@@ -47,36 +49,19 @@ impl Admin {
         Ok(own.chain(global).collect())
     }
 
-    async fn streams_group(
+    pub(super) async fn describe_streams_groups(
         &self,
-        coordinator: &Coordinator,
-        name: &str,
-        with_description: bool,
-    ) -> Result<DescribedGroup, AdminError> {
-        let build = |version: i16| {
-            StreamsGroupDescribeRequest::default()
-                .with_group_ids(vec![GroupId(text(name))])
-                .with_include_topology_description(with_description && version >= 1)
-        };
-        let error_of = |response: &StreamsGroupDescribeResponse| {
-            let first = response.groups.first();
-            first.map_or(ErrorCode::None, |group| code(group.error_code))
-        };
-        let mut response = coordinator
-            .call(ConnectionKind::Control, self.deadline(), build, error_of)
-            .await?;
-        response
-            .groups
-            .pop()
-            .ok_or_else(|| missing_in_response(name))
+        names: &[&str],
+    ) -> GroupResults<GroupDescription> {
+        let mut results = GroupResults::new();
+        for (name, group) in self.query_groups(names, &Describe::Members).await {
+            let described = async { self.with_partitions(group?).await };
+            results.insert(name, described.await);
+        }
+        results
     }
 
-    pub(super) async fn describe_streams_group(
-        &self,
-        coordinator: &Coordinator,
-        name: &str,
-    ) -> Result<GroupDescription, AdminError> {
-        let group = self.streams_group(coordinator, name, false).await?;
+    async fn with_partitions(&self, group: DescribedGroup) -> Result<GroupDescription, AdminError> {
         let subtopologies = group
             .topology
             .and_then(|topology| topology.subtopologies)
@@ -116,6 +101,36 @@ impl Admin {
             protocol: group.assignor_name.unwrap_or_default().to_string(),
             members: members.collect(),
         })
+    }
+}
+
+#[derive(PartialEq, Eq)]
+enum Describe {
+    Members,
+    WithTopology,
+}
+
+impl GroupQuery for Describe {
+    type Request = StreamsGroupDescribeRequest;
+    type Output = DescribedGroup;
+
+    fn build(&self, groups: &[&str], version: i16) -> StreamsGroupDescribeRequest {
+        StreamsGroupDescribeRequest::default()
+            .with_group_ids(group_ids(groups))
+            .with_include_topology_description(*self == Describe::WithTopology && version >= 1)
+    }
+
+    fn read(
+        response: StreamsGroupDescribeResponse,
+        _groups: &[&str],
+    ) -> Vec<(String, Result<DescribedGroup, ErrorCode>)> {
+        let groups = response.groups.into_iter();
+        Vec::from_iter(groups.map(|group| {
+            (
+                group.group_id.0.to_string(),
+                check(group.error_code).map(|()| group),
+            )
+        }))
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use ottla_types::Backoff;
@@ -106,7 +106,8 @@ impl Cluster {
             if let Some(not_before) = refreshing.not_before {
                 sleep_until(not_before.min(deadline)).await;
             }
-            let result = self.fetch(deadline).await;
+            let wanted = self.inner.wanted.lock().clone();
+            let result = self.fetch(wanted, deadline).await;
             if let Ok(true) = result {
                 refreshing.backoff.reset();
             }
@@ -117,9 +118,28 @@ impl Cluster {
         })
     }
 
-    /// Fetches metadata for the tracked topics, and returns whether it changed.
-    async fn fetch(&self, deadline: Instant) -> Result<bool, RequestError> {
-        let wanted = self.inner.wanted.lock().clone();
+    /// Tracks `topics`, and at once fetches the metadata of those that have none.
+    pub(crate) async fn look_up(
+        &self,
+        mut topics: BTreeSet<Arc<str>>,
+        deadline: Instant,
+    ) -> Result<(), RequestError> {
+        self.want(|wanted| wanted.topics.extend(topics.iter().cloned()));
+        let known = self.metadata();
+        topics.retain(|name| known.topic(name).is_none());
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let missing = Wanted {
+            topics,
+            create_missing: self.inner.wanted.lock().create_missing,
+            ..Wanted::default()
+        };
+        self.fetch(missing, deadline).boxed().await.map(drop)
+    }
+
+    /// Fetches the metadata of some or all of the tracked topics, and returns whether it changed.
+    async fn fetch(&self, wanted: Wanted, deadline: Instant) -> Result<bool, RequestError> {
         let all = wanted.all;
         let build = move |version: i16| request(&wanted, version);
         let response = self.call_any(deadline, build).await?;
@@ -129,13 +149,14 @@ impl Cluster {
                 reason: crate::error::code(response.error_code).to_string(),
             });
         }
-        let wanted = self.inner.wanted.lock().topics.clone();
         let changed = self.inner.metadata.send_if_modified(|metadata| {
+            // This is read last, so that a topic which another task has just looked up is kept.
+            let wanted = self.inner.wanted.lock();
             let mut updated = metadata.updated(&response, all);
             // Drop topics that are no longer requested, or their entries would stay stale forever.
             updated
                 .topics
-                .retain(|name, _| all || wanted.contains(name));
+                .retain(|name, _| wanted.all || wanted.topics.contains(name));
             let changed = !is_same(metadata, &updated);
             *metadata = Arc::new(updated);
             changed
@@ -178,8 +199,13 @@ impl Cluster {
             if Instant::now() >= deadline {
                 return Err(TopicError::TimedOut(last));
             }
-            awaited.get_or_insert_with(|| self.await_topic(name));
-            if let Err(error) = self.refresh(deadline).await
+            let fetched = if awaited.is_none() {
+                awaited = Some(self.await_topic(name));
+                self.look_up(BTreeSet::from([name.into()]), deadline).await
+            } else {
+                self.refresh(deadline).await
+            };
+            if let Err(error) = fetched
                 && !error.is_retriable()
                 && !matches!(error, RequestError::NotSentInTime)
             {

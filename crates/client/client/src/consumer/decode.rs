@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use ottla_records::{
     BATCH_OVERHEAD, BatchError, BatchHeader, Codec, ControlType, Record, RecordIter, batches,
-    check_crc, control_type, decode_records, decompress,
+    check_crc, control_type, decompress,
 };
 
 use super::record::ConsumerRecord;
@@ -29,7 +29,7 @@ pub(crate) struct Corrupt {
     pub(crate) error: BatchError,
 }
 
-/// Decodes the records from offset `from` on. For `read_committed`, `aborted` lists the aborted
+/// Decodes the records in `offsets`. For `read_committed`, `aborted` lists the aborted
 /// transactions as `(producer id, first offset)`.
 ///
 /// # Errors
@@ -38,44 +38,60 @@ pub(crate) struct Corrupt {
 pub(crate) fn decode(
     partition: &TopicPartition,
     bytes: &Bytes,
-    from: i64,
+    offsets: Range<i64>,
     aborted: Option<&[(i64, i64)]>,
     batch_bytes_max: usize,
 ) -> Result<Decoded, Corrupt> {
     let mut records = Vec::new();
     let mut next = None;
-    let result = visit_batches(
-        bytes,
-        from..i64::MAX,
-        aborted,
-        &mut next,
-        |header, batch| {
-            let all = decode_records(batch, batch_bytes_max)?;
-            let visible = all.into_iter().filter(|record| record.offset >= from);
-            records.extend(visible.map(|record| {
-                ConsumerRecord {
-                    partition: partition.clone(),
-                    offset: record.offset,
-                    timestamp: record.timestamp,
-                    timestamp_type: header.attributes.timestamp_type(),
-                    leader_epoch: (header.partition_leader_epoch >= 0)
-                        .then_some(header.partition_leader_epoch),
-                    key: record.key,
-                    value: record.value,
-                    headers: record
-                        .headers
-                        .into_iter()
-                        .map(|h| (h.key, h.value))
-                        .collect(),
-                }
-            }));
-            Ok(())
-        },
-    );
-    match result {
-        Err(corrupt) if next.is_none() => Err(corrupt),
-        Ok(()) | Err(_) => Ok(Decoded { records, next }),
+    let visit = |header: &BatchHeader, batch: &[u8]| {
+        let body = match body_of(header, batch, batch_bytes_max)? {
+            Cow::Borrowed(body) => bytes.slice_ref(body),
+            Cow::Owned(body) => body.into(),
+        };
+        let share = |field: &[u8]| body.slice_ref(field);
+        let epoch = header.partition_leader_epoch;
+        for record in RecordIter::new(header, &body) {
+            let record = record?;
+            if !offsets.contains(&record.offset) {
+                continue;
+            }
+            let headers = record.headers.iter();
+            records.push(ConsumerRecord {
+                partition: partition.clone(),
+                offset: record.offset,
+                timestamp: record.timestamp,
+                timestamp_type: header.attributes.timestamp_type(),
+                leader_epoch: (epoch >= 0).then_some(epoch),
+                key: record.key.map(share),
+                value: record.value.map(share),
+                headers: Vec::from_iter(headers.map(|h| (share(h.key), h.value.map(share)))),
+            });
+        }
+        Ok(())
+    };
+    let result = visit_batches(bytes, offsets.clone(), aborted, &mut next, visit);
+    match (result, next) {
+        (Err(corrupt), None) => return Err(corrupt),
+        // Drop the first records of a batch that turned out to be corrupt.
+        (Err(_), Some((next, _))) => records.retain(|record| record.offset < next),
+        (Ok(()), _) => {}
     }
+    let next = next.map(|(offset, epoch)| (offset.min(offsets.end), epoch));
+    Ok(Decoded { records, next })
+}
+
+/// Returns the uncompressed records of a batch.
+fn body_of<'a>(
+    header: &BatchHeader,
+    batch: &'a [u8],
+    bytes_max: usize,
+) -> Result<Cow<'a, [u8]>, BatchError> {
+    let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
+    Ok(match header.attributes.codec()? {
+        Codec::None => Cow::Borrowed(body),
+        codec => Cow::Owned(decompress(codec, body, bytes_max)?),
+    })
 }
 
 /// Like [`decode`], but passes each record in `offsets` to `visit` without copying it, and fails on
@@ -93,11 +109,7 @@ pub(crate) fn visit_records(
         Some(aborted),
         &mut None,
         |header, batch| {
-            let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
-            let body = match header.attributes.codec()? {
-                Codec::None => Cow::Borrowed(body),
-                codec => Cow::Owned(decompress(codec, body, batch_bytes_max)?),
-            };
+            let body = body_of(header, batch, batch_bytes_max)?;
             for record in RecordIter::new(header, &body) {
                 let record = record?;
                 if offsets.contains(&record.offset) {
@@ -231,7 +243,14 @@ mod tests {
         aborted: Option<&[(i64, i64)]>,
     ) -> (Vec<String>, Option<(i64, i32)>) {
         let bytes = Bytes::from(bytes.concat());
-        let decoded = decode(&TopicPartition::new("t", 0), &bytes, from, aborted, 1 << 20).unwrap();
+        let decoded = decode(
+            &TopicPartition::new("t", 0),
+            &bytes,
+            from..i64::MAX,
+            aborted,
+            1 << 20,
+        )
+        .unwrap();
         let text = |record: &ConsumerRecord| {
             let value = record.value.as_deref().unwrap();
             format!("{}={}", record.offset, std::str::from_utf8(value).unwrap())
@@ -285,7 +304,14 @@ mod tests {
         assert_eq!(values(&bytes, 3, None), (vec!["3=a".into()], Some((4, 3))));
         // The next fetch starts at the corrupt batch and returns the error.
         let bytes = Bytes::from(bytes.concat());
-        let error = decode(&TopicPartition::new("t", 0), &bytes, 4, None, 1 << 20).unwrap_err();
+        let error = decode(
+            &TopicPartition::new("t", 0),
+            &bytes,
+            4..i64::MAX,
+            None,
+            1 << 20,
+        )
+        .unwrap_err();
         assert_eq!((error.offset, error.error), (4, BatchError::Crc));
     }
 }

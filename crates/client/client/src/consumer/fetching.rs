@@ -27,21 +27,26 @@ impl Consumer {
     ///
     /// A fetch that may long-poll is delayed while other partitions of that broker have buffered
     /// records. Those partitions will soon need a fetch too, which would wait behind the long poll.
+    /// For the same reason, the long poll is short while others wait for a lookup or a retry.
     pub(super) fn start_fetches(&mut self, now: Instant) {
         let metadata = self.cluster.metadata();
         let mut held = self.draining(&metadata, now);
         let mut by_broker: BTreeMap<BrokerId, WantedPartitions> = BTreeMap::new();
-        let mut is_leaderless = false;
-        for (partition, state) in &mut self.partitions {
+        let mut hurried = BTreeSet::new();
+        for (partition, state) in &self.partitions {
             let Some(position) = state.fetches_from(now) else {
+                if state.is_waiting(now) {
+                    hurried.extend(source(partition, state, &metadata, now));
+                }
                 continue;
             };
+            if self.ends.get(partition) == Some(&position.offset) {
+                continue;
+            }
             let leader_epoch = metadata
                 .partition(partition)
                 .and_then(|known| known.leader_epoch);
             let Some(broker) = source(partition, state, &metadata, now) else {
-                state.not_before = Some(now + self.config.client.retry_backoff_max);
-                is_leaderless = true;
                 continue;
             };
             if self.fetching.contains_key(&broker) {
@@ -60,9 +65,6 @@ impl Consumer {
                 .or_default()
                 .insert(partition.clone(), wanted);
         }
-        if is_leaderless {
-            self.cluster.request_refresh();
-        }
         by_broker.retain(|broker, _| !held.contains(broker));
         for (broker, wanted) in by_broker {
             for partition in wanted.keys() {
@@ -78,7 +80,10 @@ impl Consumer {
             };
             self.fetching.insert(broker, in_flight);
             let cluster = self.cluster.clone();
-            let config = self.config.clone();
+            let mut config = self.config.clone();
+            if hurried.contains(&broker) {
+                config.fetch_wait_max = config.fetch_wait_max.min(config.client.retry_backoff);
+            }
             self.spawn(|report| async move {
                 let fetched = fetch::fetch(&cluster, &config, broker, wanted).await;
                 let _ = report.send(Event::Fetched(fetched)).await;
@@ -195,10 +200,11 @@ impl Consumer {
             let read_committed = config.isolation == IsolationLevel::ReadCommitted;
             let aborted = read_committed.then_some(data.aborted.as_slice());
             let from = wanted.position.offset;
+            let end = self.ends.get(partition).filter(|end| from <= **end);
             match decode(
                 partition,
                 &data.records,
-                from,
+                from..end.copied().unwrap_or(i64::MAX),
                 aborted,
                 config.batch_bytes_max,
             ) {

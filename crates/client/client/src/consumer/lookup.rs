@@ -13,7 +13,7 @@ use super::{
 use crate::{
     error::RequestError,
     group::{self, CommittedOffset, GroupError},
-    leaders::PartitionError,
+    leaders::{Attempts, PartitionError},
     metadata::TopicPartition,
     offsets::{self, EpochEnd, ListedOffset, OffsetSpec},
 };
@@ -49,17 +49,19 @@ impl Consumer {
     /// Starts the offset lookups and validations that partitions need before they can be fetched.
     pub(super) fn look_up(&mut self, now: Instant) {
         let mut committed = Requested::new();
-        let mut listed = BTreeMap::new();
-        let mut checked = BTreeMap::new();
+        // Each leader gets its own lookup, so that one that does not respond delays no other.
+        let mut listed = BTreeMap::<_, BTreeMap<_, _>>::new();
+        let mut checked = BTreeMap::<_, BTreeMap<_, _>>::new();
+        let mut is_leaderless = false;
         let metadata = self.cluster.metadata();
         for (partition, state) in &mut self.partitions {
-            let waits = state.not_before.is_some_and(|not_before| now < not_before);
-            if state.has_request_in_flight || state.is_revoking || waits {
+            if state.is_waiting(now) || state.is_revoking {
                 continue;
             }
             match state.phase {
                 Phase::NeedsCommitted if self.coordinator.is_some() => {
                     committed.insert(partition.clone(), state.generation);
+                    state.has_request_in_flight = true;
                 }
                 Phase::NeedsCommitted => match reset(self.config.offset_reset) {
                     Some(spec) => state.phase = Phase::NeedsOffset(spec),
@@ -71,9 +73,15 @@ impl Consumer {
                 },
                 Phase::NeedsOffset(_) | Phase::Ready(_) => {}
             }
+            let Some(leader) = metadata.leader(partition) else {
+                is_leaderless = true;
+                continue;
+            };
             match state.phase {
                 Phase::NeedsOffset(spec) => {
-                    listed.insert(partition.clone(), (spec, state.generation));
+                    let wanted = listed.entry(leader).or_default();
+                    wanted.insert(partition.clone(), (spec, state.generation));
+                    state.has_request_in_flight = true;
                 }
                 Phase::Ready(position) => {
                     let leader_epoch = metadata
@@ -92,21 +100,27 @@ impl Consumer {
                             position,
                             leader_epoch,
                         };
-                        checked.insert(partition.clone(), check);
+                        checked
+                            .entry(leader)
+                            .or_default()
+                            .insert(partition.clone(), check);
+                        state.has_request_in_flight = true;
                     }
                 }
                 Phase::NeedsCommitted => {}
             }
         }
-        let pending = committed.keys().chain(listed.keys()).chain(checked.keys());
-        for partition in pending {
-            if let Some(state) = self.partitions.get_mut(partition) {
-                state.has_request_in_flight = true;
-            }
+        if is_leaderless {
+            self.find_leaders(now);
         }
         self.spawn_committed(committed, now);
-        self.spawn_listed(listed, now);
-        self.spawn_checked(checked, now);
+        let attempts = Attempts::Once(now + self.config.client.request_timeout);
+        for wanted in listed.into_values() {
+            self.spawn_listed(&wanted, attempts);
+        }
+        for requested in checked.into_values() {
+            self.spawn_checked(requested, attempts);
+        }
     }
 
     fn spawn_committed(&self, requested: Requested, now: Instant) {
@@ -121,40 +135,33 @@ impl Consumer {
         });
     }
 
-    fn spawn_listed(&self, wanted: BTreeMap<TopicPartition, (OffsetSpec, u64)>, now: Instant) {
-        if wanted.is_empty() {
-            return;
-        }
-        let deadline = now + self.config.client.request_timeout;
+    fn spawn_listed(
+        &self,
+        wanted: &BTreeMap<TopicPartition, (OffsetSpec, u64)>,
+        attempts: Attempts,
+    ) {
+        let (specs, requested) = wanted
+            .iter()
+            .map(|(key, (spec, generation))| ((key.clone(), *spec), (key.clone(), *generation)))
+            .unzip();
         let cluster = self.cluster.clone();
         let isolation = self.config.isolation;
-        // Use one request per partition, so that a leaderless partition delays no other partition.
-        for (partition, (spec, generation)) in wanted {
-            let cluster = cluster.clone();
-            self.spawn(|report| async move {
-                let found =
-                    offsets::find_beginning(&cluster, &partition, spec, isolation, deadline);
-                let results = found.await;
-                let requested = Requested::from([(partition, generation)]);
-                send_result(report, LookupResult::Listed { requested, results }).await;
-            });
-        }
+        self.spawn(|report| async move {
+            let results = offsets::find_beginnings(&cluster, specs, isolation, attempts).await;
+            send_result(report, LookupResult::Listed { requested, results }).await;
+        });
     }
 
-    fn spawn_checked(&self, requested: BTreeMap<TopicPartition, Check>, now: Instant) {
-        let deadline = now + self.config.client.request_timeout;
-        for (partition, check) in requested {
-            let Some(epoch) = check.position.offset_epoch else {
-                continue;
-            };
-            let cluster = self.cluster.clone();
-            self.spawn(|report| async move {
-                let epochs = BTreeMap::from([(partition.clone(), epoch)]);
-                let requested = BTreeMap::from([(partition, check)]);
-                let results = offsets::epoch_ends(&cluster, epochs, deadline).await;
-                send_result(report, LookupResult::Checked { requested, results }).await;
-            });
-        }
+    fn spawn_checked(&self, requested: BTreeMap<TopicPartition, Check>, attempts: Attempts) {
+        let epochs = requested.iter().filter_map(|(partition, check)| {
+            Some((partition.clone(), check.position.offset_epoch?))
+        });
+        let epochs = epochs.collect();
+        let cluster = self.cluster.clone();
+        self.spawn(|report| async move {
+            let results = offsets::epoch_ends(&cluster, epochs, attempts).await;
+            send_result(report, LookupResult::Checked { requested, results }).await;
+        });
     }
 
     pub(super) fn on_lookup(&mut self, found: LookupResult) {
@@ -255,6 +262,8 @@ impl Consumer {
             }
             Err(PartitionError::TimedOut(last)) => {
                 tracing::debug!(%partition, ?last, "offset is not known yet");
+                state.not_before = Some(Instant::now() + self.config.client.retry_backoff);
+                self.cluster.request_refresh();
             }
             Err(error) => {
                 state.not_before = Some(Instant::now() + self.config.client.retry_backoff_max);
@@ -321,7 +330,8 @@ impl Consumer {
             }
             Err(error) => {
                 tracing::debug!(%partition, %error, "position is not checked yet");
-                state.not_before = Some(Instant::now() + self.config.client.retry_backoff_max);
+                state.not_before = Some(Instant::now() + self.config.client.retry_backoff);
+                self.cluster.request_refresh();
             }
         }
     }

@@ -66,6 +66,15 @@ impl Consumer {
         self.restart(partition, Phase::NeedsOffset(to))
     }
 
+    /// Ends each of these partitions at an offset, whatever is assigned now or later. Once all
+    /// assigned partitions are there, [`Consumer::poll`] returns at once. A fetch at the end of a
+    /// log would wait for new records, and hold up the requests behind it.
+    ///
+    /// It replaces earlier ends, and has no effect on a position that is past its end.
+    pub fn stop_at(&mut self, ends: BTreeMap<TopicPartition, i64>) {
+        self.ends = ends;
+    }
+
     /// Stops returning the partition's records until [`Consumer::resume`].
     ///
     /// # Errors

@@ -134,9 +134,13 @@ impl PartitionState {
         let Phase::Ready(position) = self.phase else {
             return None;
         };
-        let is_held = self.is_paused || self.is_revoking || self.has_request_in_flight;
-        let waits = self.not_before.is_some_and(|not_before| now < not_before);
-        (!is_held && !waits && self.buffered.is_empty()).then_some(position)
+        let is_held = self.is_paused || self.is_revoking || self.is_waiting(now);
+        (!is_held && self.buffered.is_empty()).then_some(position)
+    }
+
+    /// Returns whether the partition waits for a response, or for the time of a retry.
+    pub(super) fn is_waiting(&self, now: Instant) -> bool {
+        self.has_request_in_flight || self.not_before.is_some_and(|not_before| now < not_before)
     }
 
     /// Buffers fetched records. They came from the leader in `leader_epoch`, so the new position
@@ -152,7 +156,8 @@ impl PartitionState {
         };
         self.phase = Phase::Ready(until);
         self.buffered_until = Some(until);
-        self.buffered.extend(decoded.records);
+        // A partition is fetched only when nothing is buffered.
+        self.buffered = decoded.records.into();
         if self.buffered.is_empty() {
             // Advance past batches without visible records, such as markers and aborted
             // transactions.

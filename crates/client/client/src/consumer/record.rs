@@ -9,7 +9,7 @@ use crate::{
     error::RequestError, group::GroupError, leaders::PartitionError, metadata::TopicPartition,
 };
 
-/// A consumed record. It shares the memory of its decompressed batch.
+/// A consumed record. It shares the memory of its fetch response or its decompressed batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
     /// The record's topic and partition.

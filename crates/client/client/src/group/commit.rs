@@ -1,6 +1,6 @@
 //! OffsetCommit and OffsetFetch requests.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::time::Instant;
 
@@ -13,13 +13,14 @@ use ottla_wire::{
         offset_fetch_request::{
             OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
         },
+        offset_fetch_response::OffsetFetchResponseGroup,
     },
 };
 
-use super::{Coordinator, GroupError};
+use super::{Coordinator, GroupError, GroupQuery};
 use crate::{
     cluster::ConnectionKind,
-    error::code,
+    error::{check, code},
     leaders::{by_topic, text, wire_name},
     metadata::TopicPartition,
 };
@@ -139,7 +140,7 @@ pub(crate) async fn commit(
     for topic in response.topics {
         for row in topic.partitions {
             let partition = TopicPartition::new(&*topic.name.0, row.partition_index);
-            results.insert(partition, crate::error::check(row.error_code));
+            results.insert(partition, check(row.error_code));
         }
     }
     Ok(results)
@@ -163,22 +164,45 @@ const fn is_group_error(error: ErrorCode) -> bool {
     )
 }
 
+type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
+
 /// Fetches the committed offsets of `partitions`, or all if `None`. Partitions without an offset
 /// are omitted.
 pub(crate) async fn committed(
     coordinator: &Coordinator,
     partitions: Option<&[TopicPartition]>,
     deadline: Instant,
-) -> Result<BTreeMap<TopicPartition, CommittedOffset>, GroupError> {
-    let build = |version: i16| {
-        let topics = partitions.map(|all| by_topic(all.iter().map(|p| (p.clone(), ()))));
+) -> Result<Offsets, GroupError> {
+    let build = |version: i16| FetchOffsets(partitions).build(&[coordinator.key()], version);
+    let read = |response: &OffsetFetchResponse| match response.groups.first() {
+        Some(group) => read_group(group),
+        None => read_only_group(response),
+    };
+    let error_of = |response: &OffsetFetchResponse| read(response).err().unwrap_or(ErrorCode::None);
+    let response = coordinator
+        .call(ConnectionKind::Control, deadline, build, error_of)
+        .await?;
+    read(&response).map_err(GroupError::Rejected)
+}
+
+/// OffsetFetch for these partitions, or for all if `None`.
+pub(crate) struct FetchOffsets<'a>(pub(crate) Option<&'a [TopicPartition]>);
+
+impl GroupQuery for FetchOffsets<'_> {
+    type Request = OffsetFetchRequest;
+    type Output = Offsets;
+    const SEVERAL_SINCE: i16 = 8;
+
+    fn build(&self, groups: &[&str], version: i16) -> OffsetFetchRequest {
+        let topics = self
+            .0
+            .map(|all| by_topic(all.iter().map(|p| (p.clone(), ()))));
         let indexes = |rows: Vec<(i32, ())>| rows.into_iter().map(|(index, ())| index).collect();
+        let mut ids = groups.iter().map(|group| GroupId(text(group)));
         let mut request = OffsetFetchRequest::default();
-        if version >= 7 {
-            request.require_stable = true;
-        }
-        if version >= 8 {
-            let topics = topics.map(|topics| {
+        request.require_stable = version >= 7;
+        if version >= Self::SEVERAL_SINCE {
+            let topics: Option<Vec<_>> = topics.map(|topics| {
                 let rows = topics.into_iter().map(|(name, rows)| {
                     OffsetFetchRequestTopics::default()
                         .with_name(wire_name(&name))
@@ -186,12 +210,13 @@ pub(crate) async fn committed(
                 });
                 rows.collect()
             });
-            let group = OffsetFetchRequestGroup::default()
-                .with_group_id(GroupId(text(coordinator.key())))
-                .with_topics(topics);
-            request.groups = vec![group];
+            request.groups = Vec::from_iter(ids.map(|id| {
+                OffsetFetchRequestGroup::default()
+                    .with_group_id(id)
+                    .with_topics(topics.clone())
+            }));
         } else {
-            request.group_id = GroupId(text(coordinator.key()));
+            request.group_id = ids.next().unwrap_or_default();
             request.topics = topics.map(|topics| {
                 let rows = topics.into_iter().map(|(name, rows)| {
                     OffsetFetchRequestTopic::default()
@@ -202,57 +227,51 @@ pub(crate) async fn committed(
             });
         }
         request
+    }
+
+    fn read(
+        response: OffsetFetchResponse,
+        groups: &[&str],
+    ) -> Vec<(String, Result<Offsets, ErrorCode>)> {
+        if let ([group], []) = (groups, &response.groups[..]) {
+            return vec![((*group).to_owned(), read_only_group(&response))];
+        }
+        let read =
+            |group: &OffsetFetchResponseGroup| (group.group_id.0.to_string(), read_group(group));
+        response.groups.iter().map(read).collect()
+    }
+}
+
+/// Defines a function that returns a group's offsets, or its first error. OffsetFetch has different
+/// types with the same field names up to version 7 and from version 8.
+macro_rules! read_offsets {
+    ($name:ident, $group:ty) => {
+        fn $name(group: &$group) -> Result<Offsets, ErrorCode> {
+            check(group.error_code)?;
+            let mut offsets = Offsets::new();
+            for topic in &group.topics {
+                let name: Arc<str> = topic.name.0.as_str().into();
+                for row in &topic.partitions {
+                    // A deleted topic simply has no offsets and must not fail the whole request.
+                    if code(row.error_code) != ErrorCode::UnknownTopicOrPartition {
+                        check(row.error_code)?;
+                    }
+                    let epoch = row.committed_leader_epoch;
+                    let committed = CommittedOffset {
+                        offset: row.committed_offset,
+                        leader_epoch: (epoch >= 0).then_some(epoch),
+                        metadata: row.metadata.as_deref().unwrap_or_default().to_owned(),
+                    };
+                    if committed.offset >= 0 {
+                        let partition = TopicPartition::new(Arc::clone(&name), row.partition_index);
+                        offsets.insert(partition, committed);
+                    }
+                }
+            }
+            Ok(offsets)
+        }
     };
-    let response = coordinator
-        .call(ConnectionKind::Control, deadline, build, first_error)
-        .await?;
-    Ok(read_committed(&response))
 }
 
-/// Returns the first top-level, group or partition error in an OffsetFetch response.
-fn first_error(response: &OffsetFetchResponse) -> ErrorCode {
-    let old = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let new = response.groups.iter().flat_map(|group| &group.topics);
-    let new = new.flat_map(|topic| &topic.partitions);
-    let groups = response.groups.iter().map(|group| group.error_code);
-    std::iter::once(response.error_code)
-        .chain(groups)
-        .chain(old.map(|row| row.error_code))
-        .chain(new.map(|row| row.error_code))
-        .map(code)
-        // A deleted topic simply has no offsets and must not fail the whole request.
-        .find(|error| !matches!(error, ErrorCode::None | ErrorCode::UnknownTopicOrPartition))
-        .unwrap_or(ErrorCode::None)
-}
-
-fn read_committed(response: &OffsetFetchResponse) -> BTreeMap<TopicPartition, CommittedOffset> {
-    // OffsetFetch uses different response structs up to v7 and from v8.
-    let old = response.topics.iter().flat_map(|topic| {
-        let rows = topic.partitions.iter();
-        rows.map(|row| {
-            let metadata = row.metadata.as_ref();
-            let position = (row.committed_offset, row.committed_leader_epoch);
-            (&topic.name, row.partition_index, position, metadata)
-        })
-    });
-    let groups = response.groups.iter().flat_map(|group| &group.topics);
-    let new = groups.flat_map(|topic| {
-        let rows = topic.partitions.iter();
-        rows.map(|row| {
-            let metadata = row.metadata.as_ref();
-            let position = (row.committed_offset, row.committed_leader_epoch);
-            (&topic.name, row.partition_index, position, metadata)
-        })
-    });
-    old.chain(new)
-        .filter(|(_, _, (offset, _), _)| *offset >= 0)
-        .map(|(topic, index, (offset, epoch), metadata)| {
-            let committed = CommittedOffset {
-                offset,
-                leader_epoch: (epoch >= 0).then_some(epoch),
-                metadata: metadata.map(ToString::to_string).unwrap_or_default(),
-            };
-            (TopicPartition::new(&*topic.0, index), committed)
-        })
-        .collect()
-}
+read_offsets!(read_only_group, OffsetFetchResponse);
+read_offsets!(read_group, OffsetFetchResponseGroup);

@@ -1,6 +1,6 @@
 //! Discovers and caches a group or transaction coordinator, and sends requests to it.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -168,11 +168,7 @@ impl Coordinator {
                 Err(GroupError::TimedOut(last)) => {
                     last.unwrap_or_else(|| RequestError::NotSentInTime.to_string())
                 }
-                Err(GroupError::Request(error))
-                    if error.is_retriable() || matches!(error, RequestError::NotSentInTime) =>
-                {
-                    error.to_string()
-                }
+                Err(error) if error.is_retriable() => error.to_string(),
                 Err(error) => return Err(error),
             };
             let pause = Instant::now() + backoff.next_jittered(rand::random());
@@ -218,25 +214,69 @@ impl Coordinator {
 
     /// Sends FindCoordinator to any available broker.
     async fn discover(&self, deadline: Instant) -> Result<Node, GroupError> {
-        let key = Arc::clone(&self.key);
-        let key_type = self.key_type;
-        let build = move |version: i16| {
-            let mut request = FindCoordinatorRequest::default().with_key_type(key_type);
-            if version >= 4 {
-                request.coordinator_keys = vec![text(&key)];
-            } else {
-                request.key = text(&key);
-            }
-            request
-        };
-        let response = self.cluster.call_any(deadline, build).await;
-        let response = response.map_err(GroupError::Request)?;
-        coordinator_node(&response).map_err(GroupError::Rejected)
+        let response =
+            find_coordinators(&self.cluster, &[&self.key], self.key_type, deadline).await?;
+        coordinator_node(&response, 0).map_err(GroupError::Rejected)
     }
 }
 
+/// Returns the coordinator of each group, in their order, after one attempt.
+pub(super) async fn discover_groups(
+    cluster: &Cluster,
+    groups: &[&str],
+    deadline: Instant,
+) -> Vec<Result<BrokerId, GroupError>> {
+    let mut found = Vec::new();
+    while let rest @ [_, ..] = &groups[found.len()..] {
+        let response = match find_coordinators(cluster, rest, KEY_TYPE_GROUP, deadline).await {
+            Ok(response) => response,
+            Err(error) => {
+                found.resize(groups.len(), Err(error));
+                break;
+            }
+        };
+        let rows = response.coordinators.iter().enumerate();
+        let indexes = BTreeMap::from_iter(rows.map(|(index, row)| (row.key.as_str(), index)));
+        // Before version 4, the response is for the first group only.
+        let answered = if indexes.is_empty() { &rest[..1] } else { rest };
+        found.extend(answered.iter().map(|group| {
+            let index = indexes
+                .get(group)
+                .copied()
+                .or(indexes.is_empty().then_some(0));
+            let index = index.ok_or_else(|| GroupError::Request(RequestError::missing(group)))?;
+            let node = coordinator_node(&response, index).map_err(GroupError::Rejected)?;
+            let id = node.id;
+            cluster.learn_node(node);
+            Ok(id)
+        }));
+    }
+    found
+}
+
+/// Sends FindCoordinator to any available broker. Before version 4, it names only the first key.
+async fn find_coordinators(
+    cluster: &Cluster,
+    keys: &[&str],
+    key_type: i8,
+    deadline: Instant,
+) -> Result<FindCoordinatorResponse, GroupError> {
+    let keys = Vec::from_iter(keys.iter().map(|key| text(key)));
+    let build = move |version: i16| {
+        let mut request = FindCoordinatorRequest::default().with_key_type(key_type);
+        if version >= 4 {
+            request.coordinator_keys.clone_from(&keys);
+        } else {
+            request.key = keys.first().cloned().unwrap_or_default();
+        }
+        request
+    };
+    let response = cluster.call_any(deadline, build).await;
+    response.map_err(GroupError::Request)
+}
+
 /// Timeout for one attempt of a coordinator request other than JoinGroup and SyncGroup.
-const ATTEMPT_MAX: Duration = Duration::from_secs(5);
+pub(super) const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
 /// Returns whether the error means that the coordinator must be rediscovered.
 pub(crate) const fn needs_rediscovery(error: ErrorCode) -> bool {
@@ -246,14 +286,14 @@ pub(crate) const fn needs_rediscovery(error: ErrorCode) -> bool {
     )
 }
 
-fn coordinator_node(response: &FindCoordinatorResponse) -> Result<Node, ErrorCode> {
+fn coordinator_node(response: &FindCoordinatorResponse, index: usize) -> Result<Node, ErrorCode> {
     let node = |id: i32, host: &str, port: i32| Node {
         id: BrokerId(id),
         host: host.to_owned(),
         port,
         rack: None,
     };
-    if let Some(row) = response.coordinators.first() {
+    if let Some(row) = response.coordinators.get(index) {
         return match code(row.error_code) {
             ErrorCode::None => Ok(node(row.node_id.0, &row.host, row.port)),
             error => Err(error),

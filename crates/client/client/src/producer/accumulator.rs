@@ -7,13 +7,14 @@ use std::{
 };
 
 use tokio::{
-    sync::{OwnedSemaphorePermit, oneshot, watch},
+    sync::{OwnedSemaphorePermit, watch},
     time::Instant,
 };
 
 use super::batch::{Batch, Identity, Transaction};
+use super::delivery::Delivery;
 use super::queue::{Outcome, Queue, QueueRules};
-use super::record::{DeliveryError, ProducerRecord, RecordMetadata};
+use super::record::{DeliveryError, ProducerRecord};
 use crate::metadata::TopicPartition;
 
 pub(super) struct Accumulator {
@@ -21,27 +22,15 @@ pub(super) struct Accumulator {
     pub(super) transaction: Option<Arc<Transaction>>,
     rules: QueueRules,
     queues: BTreeMap<TopicPartition, Queue>,
-    /// Number of incomplete batches per batch id. The halves of a split batch share an id.
-    unsettled: BTreeMap<u64, usize>,
     next_batch_id: u64,
     /// Batches with a lower id are being flushed and skip the linger.
     flush_below: u64,
-    /// The lowest id of an incomplete batch, or the next id if all are complete.
+    /// All batches with a lower id are complete. It is kept up to date only during a flush.
     settled_below: watch::Sender<u64>,
-    is_closed: bool,
-}
-
-/// The producer is closed, so the record was not queued.
-#[derive(Debug)]
-pub(super) struct Closed;
-
-/// When a record was sent, and by when it must be delivered.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SendTimes {
-    /// The time at which the application called `send`.
-    pub(super) now: Instant,
-    /// The end of the delivery timeout.
-    pub(super) deadline: Instant,
+    /// Whether the producer has shut down, so that no record may be appended.
+    pub(super) is_closed: bool,
+    /// Whether the sender should wake up, because a batch was started or filled.
+    pub(super) has_news: bool,
 }
 
 impl Accumulator {
@@ -50,50 +39,45 @@ impl Accumulator {
             transaction: None,
             rules,
             queues: BTreeMap::new(),
-            unsettled: BTreeMap::new(),
             next_batch_id: 0,
             flush_below: 0,
             settled_below: watch::Sender::new(0),
             is_closed: false,
+            has_news: false,
         }
     }
 
-    /// Appends a record to its partition's queue. Returns `true` if the sender should wake up
-    /// because a batch was started or filled.
+    /// Appends a record to its partition's queue. `permit` holds its buffer space.
     pub(super) fn append(
         &mut self,
-        partition: TopicPartition,
-        record: ProducerRecord,
+        partition: &TopicPartition,
+        record: &ProducerRecord,
         timestamp: i64,
         permit: OwnedSemaphorePermit,
-        SendTimes { now, deadline }: SendTimes,
-        waiter: oneshot::Sender<Result<RecordMetadata, DeliveryError>>,
-    ) -> Result<bool, Closed> {
-        if self.is_closed {
-            return Err(Closed);
-        }
-        let rules = self.rules;
-        let flush_below = self.flush_below;
-        let queue = self
-            .queues
-            .entry(partition.clone())
-            .or_insert_with(|| Queue::new(rules));
+        now: Instant,
+    ) -> Delivery {
+        let rules = &self.rules;
+        let queue = match self.queues.get_mut(partition) {
+            Some(queue) => queue,
+            None => (self.queues.entry(partition.clone())).or_insert_with(|| Queue::new(*rules)),
+        };
         queue.touch(now);
         // Do not add records to a batch that is being flushed, which could prolong the flush.
-        if let Some(batch) = queue.open_batch(record.size_bytes())
-            && batch.id >= flush_below
+        if let Some(batch) = queue.open_batch(permit.num_permits())
+            && batch.id >= self.flush_below
         {
-            batch.push(record, timestamp, waiter, permit);
-            return Ok(batch.size_bytes() >= rules.batch_bytes);
+            let delivery = batch.push(record, timestamp, permit, 0);
+            self.has_news |= batch.size_bytes() >= rules.limit.min();
+            return delivery;
         }
-        let id = self.next_batch_id;
+        let deadline = now + rules.delivery_timeout;
+        let mut batch = Batch::new(partition.clone(), self.next_batch_id, now, deadline);
         self.next_batch_id += 1;
-        self.unsettled.insert(id, 1);
-        let mut batch = Batch::new(partition, id, now, deadline);
         batch.transaction.clone_from(&self.transaction);
-        batch.push(record, timestamp, waiter, permit);
+        let delivery = batch.push(record, timestamp, permit, queue.expected_bytes());
         queue.push(batch);
-        Ok(true)
+        self.has_news = true;
+        delivery
     }
 
     /// Returns the partitions with a batch that is ready to send.
@@ -114,21 +98,20 @@ impl Accumulator {
     }
 
     fn is_flushing(&self) -> bool {
-        self.unsettled
-            .first_key_value()
-            .is_some_and(|(first, _)| *first < self.flush_below)
+        *self.settled_below.borrow() < self.flush_below
     }
 
     pub(super) fn take(
         &mut self,
         partition: &TopicPartition,
         identity: Option<Identity>,
+        now: Instant,
     ) -> Option<Batch> {
         let queue = self.queues.get_mut(partition)?;
         if let Some(transaction) = &self.transaction {
             queue.set_identity(transaction.identity);
         }
-        queue.take(identity)
+        queue.take(identity, now)
     }
 
     pub(super) fn pause(&mut self, partition: &TopicPartition, now: Instant) {
@@ -137,70 +120,48 @@ impl Accumulator {
         }
     }
 
-    /// Applies the outcome of a batch's produce attempt.
-    pub(super) fn complete(&mut self, batch: Batch, outcome: Outcome, now: Instant) {
-        let Some(queue) = self.queues.get_mut(&batch.partition) else {
-            return;
-        };
-        let outcome = queue.restrict_retries(&batch, outcome);
-        let id = batch.id;
-        let remaining = match &outcome {
-            Outcome::Written { .. } | Outcome::Failed(_) => 0,
-            Outcome::TooLarge { .. } if batch.record_count() < 2 || batch.is_expired => 0,
-            Outcome::TooLarge { .. } => 2,
-            Outcome::OutOfOrder { .. } | Outcome::Retry { .. } if batch.is_expired => 0,
-            Outcome::OutOfOrder { .. } | Outcome::Retry { .. } => 1,
-        };
-        queue.complete(batch, outcome, now);
-        if let Some(count) = self.unsettled.get_mut(&id) {
-            *count = (*count + remaining).saturating_sub(1);
-            if *count == 0 {
-                self.unsettled.remove(&id);
+    /// Applies the outcomes of a produce attempt.
+    pub(super) fn complete(
+        &mut self,
+        outcomes: impl IntoIterator<Item = (Batch, Outcome)>,
+        now: Instant,
+    ) {
+        for (batch, outcome) in outcomes {
+            if let Some(queue) = self.queues.get_mut(&batch.partition) {
+                let outcome = queue.restrict_retries(&batch, outcome);
+                queue.complete(batch, outcome, now);
             }
         }
         self.publish_settled();
     }
 
-    fn settle(&mut self, ids: &[u64]) {
-        for id in ids {
-            if let Some(count) = self.unsettled.get_mut(id) {
-                *count = count.saturating_sub(1);
-                if *count == 0 {
-                    self.unsettled.remove(id);
-                }
-            }
-        }
-        if !ids.is_empty() {
-            self.publish_settled();
-        }
+    /// Sends small batches again in every partition, because a quota applies to all of them.
+    pub(super) fn shrink(&mut self) {
+        self.queues.values_mut().for_each(Queue::shrink);
     }
 
     fn publish_settled(&self) {
-        let below = self
-            .unsettled
-            .keys()
-            .next()
-            .copied()
-            .unwrap_or(self.next_batch_id);
-        self.settled_below.send_replace(below);
+        if self.is_flushing() {
+            let first = self.queues.values().filter_map(Queue::first_id).min();
+            self.settled_below
+                .send_replace(first.unwrap_or(self.next_batch_id));
+        }
     }
 
     /// Fails the queued batches whose delivery timeout has expired.
     pub(super) fn expire(&mut self, now: Instant) {
-        let mut failed = Vec::new();
         for queue in self.queues.values_mut() {
-            queue.expire(now, &mut failed);
+            queue.expire(now);
         }
-        self.settle(&failed);
+        self.publish_settled();
     }
 
     /// Fails all batches that are not in flight.
     pub(super) fn fail_all(&mut self, error: impl Fn(&Batch) -> DeliveryError) {
-        let mut failed = Vec::new();
         for queue in self.queues.values_mut() {
-            queue.fail_all(&error, &mut failed);
+            queue.fail_all(&error);
         }
-        self.settle(&failed);
+        self.publish_settled();
     }
 
     /// Fails all batches that are not in flight, and rejects further records.

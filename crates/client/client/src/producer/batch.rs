@@ -1,18 +1,19 @@
 //! A producer batch: its records, their delivery futures and its sequence number.
+//!
+//! A batch starts as one part. It gets more by being merged with the batches that wait behind it,
+//! and falls back into them if a broker refuses it.
 
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use tokio::{
-    sync::{OwnedSemaphorePermit, oneshot},
-    time::Instant,
-};
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
-use ottla_records::{BatchBuilder, Codec};
+use ottla_records::{BATCH_OVERHEAD, BatchBuilder, Codec};
 use ottla_types::{ProducerEpoch, ProducerId};
 use ottla_wire::StrBytes;
 
-use super::record::{DeliveryError, ProducerRecord, RecordMetadata};
+use super::delivery::{Acknowledgement, Delivery, Promise};
+use super::record::{DeliveryError, ProducerRecord};
 use crate::metadata::TopicPartition;
 
 /// A producer id and epoch.
@@ -38,17 +39,22 @@ pub(super) struct Transaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Order(pub(super) u64, pub(super) usize);
 
-struct Entry {
-    record: ProducerRecord,
-    timestamp: i64,
-    waiter: Option<oneshot::Sender<Result<RecordMetadata, DeliveryError>>>,
+/// Records that were queued as one batch.
+struct Part {
+    records: BatchBuilder,
+    /// The records' estimated size, with a batch header.
+    size_bytes: usize,
+    promise: Promise,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 pub(super) struct Batch {
     pub(super) partition: TopicPartition,
-    /// An increasing id that flushes wait on. The halves of a split batch share it.
+    /// An increasing id that flushes wait on. Merging and splitting keep the lowest one.
     pub(super) id: u64,
     pub(super) created: Instant,
+    /// The start of the latest attempt.
+    pub(super) sent_at: Instant,
     pub(super) deadline: Instant,
     pub(super) order: Option<Order>,
     /// The producer id, epoch and base sequence, assigned when the batch is first sent.
@@ -57,10 +63,8 @@ pub(super) struct Batch {
     pub(super) last_error: Option<String>,
     pub(super) is_expired: bool,
     pub(super) transaction: Option<Arc<Transaction>>,
-    size_bytes: usize,
-    entries: Vec<Entry>,
+    parts: Vec<Part>,
     encoded: Option<Bytes>,
-    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Batch {
@@ -74,6 +78,7 @@ impl Batch {
             partition,
             id,
             created,
+            sent_at: created,
             deadline,
             order: None,
             stamp: None,
@@ -81,45 +86,67 @@ impl Batch {
             last_error: None,
             is_expired: false,
             transaction: None,
-            size_bytes: ottla_records::BATCH_OVERHEAD,
-            entries: Vec::new(),
+            parts: Vec::new(),
             encoded: None,
-            permit: None,
         }
     }
 
+    /// Appends a record, for which `permit` holds the buffer space. For the first record, memory is
+    /// allocated for a batch of `expected_bytes`.
     pub(super) fn push(
         &mut self,
-        record: ProducerRecord,
+        record: &ProducerRecord,
         timestamp: i64,
-        waiter: oneshot::Sender<Result<RecordMetadata, DeliveryError>>,
         permit: OwnedSemaphorePermit,
-    ) {
-        self.size_bytes += record.size_bytes();
-        self.entries.push(Entry {
-            record,
-            timestamp,
-            waiter: Some(waiter),
-        });
-        match &mut self.permit {
-            Some(held) => held.merge(permit),
-            None => self.permit = Some(permit),
+        expected_bytes: usize,
+    ) -> Delivery {
+        let record_bytes = permit.num_permits();
+        if self.parts.is_empty() {
+            let capacity = expected_bytes.max(BATCH_OVERHEAD + record_bytes);
+            self.parts.push(Part {
+                records: BatchBuilder::with_capacity(timestamp, capacity),
+                size_bytes: BATCH_OVERHEAD,
+                promise: Promise::new(self.partition.clone()),
+                permit: None,
+            });
         }
+        let part = self.parts.last_mut().expect("a part was just added");
+        let headers = record.headers.iter();
+        let headers = Vec::from_iter(headers.map(|(key, value)| (key.as_str(), value.as_deref())));
+        let key = record.key.as_deref();
+        // Producer batches are far below the builder's size limit.
+        part.records
+            .push(timestamp, key, record.value.as_deref(), &headers);
+        part.size_bytes += record_bytes;
+        match &mut part.permit {
+            Some(held) => held.merge(permit),
+            None => part.permit = Some(permit),
+        }
+        part.promise.push(timestamp)
+    }
+
+    /// Appends the records of the next batch. Neither may have been sent.
+    pub(super) fn merge(&mut self, next: Batch) {
+        self.parts.extend(next.parts);
+    }
+
+    pub(super) fn is_merged(&self) -> bool {
+        self.parts.len() > 1
     }
 
     pub(super) fn size_bytes(&self) -> usize {
-        self.size_bytes
+        self.parts.iter().map(|part| part.size_bytes).sum()
     }
 
     pub(super) fn record_count(&self) -> usize {
-        self.entries.len()
+        self.parts.iter().map(Part::record_count).sum()
     }
 
     /// Returns the sequence number after this batch, given its `base` sequence.
     pub(super) fn sequence_after(&self, base: i32) -> i32 {
         /// Sequence numbers wrap from `i32::MAX` to 0.
         const SEQUENCES: i64 = 1 << 31;
-        let count = i64::try_from(self.entries.len()).unwrap_or(0);
+        let count = i64::try_from(self.record_count()).unwrap_or(0);
         i32::try_from((i64::from(base) + count) % SEQUENCES).unwrap_or(0)
     }
 
@@ -134,30 +161,18 @@ impl Batch {
         if let Some(encoded) = &self.encoded {
             return encoded.clone();
         }
-        let base = self.entries.first().map_or(0, |entry| entry.timestamp);
-        let mut builder = BatchBuilder::new(base).codec(codec);
+        let first = self.parts.first();
+        let base = first.and_then(|part| part.records.first_timestamp());
+        let builder = BatchBuilder::with_capacity(base.unwrap_or(0), self.size_bytes());
+        let mut builder = builder.codec(codec);
         if let Some((identity, sequence)) = self.stamp {
             builder = builder.producer(identity.id, identity.epoch, sequence);
         }
         if self.transaction.is_some() {
             builder = builder.transactional();
         }
-        for Entry {
-            record, timestamp, ..
-        } in &self.entries
-        {
-            let headers: Vec<(&str, Option<&[u8]>)> = record
-                .headers
-                .iter()
-                .map(|(key, value)| (key.as_str(), value.as_deref()))
-                .collect();
-            // `push` cannot fail, because producer batches are far below the builder's size limit.
-            builder.push(
-                *timestamp,
-                record.key.as_deref(),
-                record.value.as_deref(),
-                &headers,
-            );
+        for part in &self.parts {
+            builder.copy_from(&part.records, 0..part.record_count());
         }
         let encoded = builder.build().freeze();
         self.encoded = Some(encoded.clone());
@@ -171,20 +186,16 @@ impl Batch {
         log_append_time: Option<i64>,
         now: Instant,
     ) {
-        for (index, entry) in self.entries.iter_mut().enumerate() {
-            let Some(waiter) = entry.waiter.take() else {
-                continue;
-            };
-            let index = i64::try_from(index).unwrap_or(i64::MAX);
-            // The caller may have dropped the `Delivery`.
-            let _ = waiter.send(Ok(RecordMetadata {
-                partition: self.partition.clone(),
-                offset: base_offset.map(|base| base.saturating_add(index)),
-                timestamp: log_append_time.unwrap_or(entry.timestamp),
-                acknowledged_at: now,
-            }));
+        let mut written = Acknowledgement {
+            base_offset,
+            log_append_time,
+            at: now,
+        };
+        for part in &mut self.parts {
+            part.settle(Ok(written));
+            let count = part.records.record_count().into();
+            written.base_offset = written.base_offset.map(|base| base.saturating_add(count));
         }
-        self.permit = None;
     }
 
     /// Completes each record's delivery future with `error`.
@@ -192,12 +203,9 @@ impl Batch {
         if let Some(transaction) = &self.transaction {
             transaction.failure.get_or_init(|| error.clone());
         }
-        for entry in &mut self.entries {
-            if let Some(waiter) = entry.waiter.take() {
-                let _ = waiter.send(Err(error.clone()));
-            }
+        for part in &mut self.parts {
+            part.settle(Err(error.clone()));
         }
-        self.permit = None;
     }
 
     /// Fails the batch with a delivery timeout. An in-flight batch is reported as possibly written.
@@ -210,43 +218,61 @@ impl Batch {
         self.fail(&error);
     }
 
-    /// Splits the batch in half, keeping each record's sequence number. A single-record batch is
-    /// returned as the error.
-    pub(super) fn split(mut self) -> Result<(Batch, Batch), Box<Batch>> {
-        if self.entries.len() < 2 {
-            return Err(Box::new(self));
+    /// Splits a merged batch into its parts, and any other in half. Each record keeps its sequence
+    /// number. The batch must have at least two records.
+    pub(super) fn split(mut self) -> Vec<Batch> {
+        let mut parts = std::mem::take(&mut self.parts);
+        if let [only] = &mut parts[..] {
+            let second = only.split_off_half();
+            parts.push(second);
         }
-        let at = self.entries.len() / 2;
-        let rest = self.entries.split_off(at);
-        let size = |entries: &[Entry]| {
-            let records = entries.iter().map(|entry| entry.record.size_bytes());
-            ottla_records::BATCH_OVERHEAD + records.sum::<usize>()
-        };
-        let second_stamp = self
-            .stamp
-            .map(|(identity, base)| (identity, self.sequence_after(base)));
-        let rest_permits: usize = rest.iter().map(|entry| entry.record.size_bytes()).sum();
-        let second = Batch {
-            partition: self.partition.clone(),
-            id: self.id,
-            created: self.created,
-            deadline: self.deadline,
-            order: self.order.map(|Order(sent, index)| Order(sent, index + at)),
-            stamp: second_stamp,
-            may_have_happened: self.may_have_happened,
-            last_error: self.last_error.clone(),
-            is_expired: self.is_expired,
-            transaction: self.transaction.clone(),
-            size_bytes: size(&rest),
-            entries: rest,
-            encoded: None,
-            permit: self
-                .permit
-                .as_mut()
-                .and_then(|held| held.split(rest_permits)),
-        };
-        self.size_bytes = size(&self.entries);
-        self.encoded = None;
-        Ok((self, second))
+        let batches = parts.into_iter().map(|part| {
+            let count = part.record_count();
+            let batch = Batch {
+                partition: self.partition.clone(),
+                last_error: self.last_error.clone(),
+                transaction: self.transaction.clone(),
+                parts: vec![part],
+                encoded: None,
+                ..self
+            };
+            self.order = self
+                .order
+                .map(|Order(sent, index)| Order(sent, index + count));
+            self.stamp = self
+                .stamp
+                .map(|(identity, base)| (identity, batch.sequence_after(base)));
+            batch
+        });
+        batches.collect()
+    }
+}
+
+impl Part {
+    fn record_count(&self) -> usize {
+        usize::try_from(self.records.record_count()).unwrap_or(0)
+    }
+
+    fn settle(&mut self, result: Result<Acknowledgement, DeliveryError>) {
+        self.promise.settle(result);
+        self.permit = None;
+    }
+
+    /// Returns the second half of the records. It is the last to complete, so it takes the permit.
+    fn split_off_half(&mut self) -> Part {
+        let count = self.record_count();
+        let [first, second] = [0..count / 2, count / 2..count].map(|indexes| {
+            let mut half = BatchBuilder::new(self.records.first_timestamp().unwrap_or(0));
+            half.copy_from(&self.records, indexes);
+            half
+        });
+        self.size_bytes = first.size_bytes();
+        self.records = first;
+        Part {
+            size_bytes: second.size_bytes(),
+            records: second,
+            promise: self.promise.split_off(count / 2),
+            permit: self.permit.take(),
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Producer configuration.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use ottla_records::Codec;
 
@@ -28,7 +28,25 @@ impl Acks {
     }
 }
 
-/// Producer settings. The defaults match Kafka's Java producer.
+/// `batch.size`: the size of a full batch, before compression.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BatchSize {
+    /// 16 KiB. With idempotence, batches that wait are sent as one, of up to 1 MB. Without it, a
+    /// batch that a broker refuses for its size could be lost or overtaken, so they never are.
+    #[default]
+    Adaptive,
+    /// This many bytes.
+    Fixed(usize),
+}
+
+impl BatchSize {
+    /// The default of Kafka's Java producer.
+    pub const DEFAULT_BYTES: usize = 16 * 1024;
+    /// Just below the default of `max.message.bytes`.
+    const ADAPTIVE_BYTES_MAX: usize = 1_000_000;
+}
+
+/// Producer settings. The defaults match Kafka's Java producer, except [`BatchSize::Adaptive`].
 #[derive(Clone, Debug)]
 pub struct ProducerConfig {
     /// Connection settings.
@@ -38,8 +56,8 @@ pub struct ProducerConfig {
     /// `enable.idempotence`: prevents retries from duplicating or reordering records. Requires
     /// [`Acks::All`].
     pub idempotent: bool,
-    /// A batch is sent once it has this many bytes, before compression.
-    pub batch_bytes: usize,
+    /// When a batch is full.
+    pub batch_size: BatchSize,
     /// A batch that does not fill up is sent after this long.
     pub linger: Duration,
     /// How batches are compressed.
@@ -48,7 +66,9 @@ pub struct ProducerConfig {
     pub in_flight_max: usize,
     /// `max.request.size`, which also limits the size of a record.
     pub request_bytes_max: usize,
-    /// Maximum time from `send` to the acknowledgement, including retries.
+    /// Maximum time to a record's acknowledgement, including retries. It runs from `send`, or from
+    /// the partition's last acknowledgement before the record's turn, so a backlog that drains
+    /// never expires.
     pub delivery_timeout: Duration,
     /// Memory for undelivered records. `send` waits when it is full.
     pub buffer_bytes: usize,
@@ -65,7 +85,7 @@ impl ProducerConfig {
             client,
             acks: Acks::All,
             idempotent: true,
-            batch_bytes: 16 * 1024,
+            batch_size: BatchSize::Adaptive,
             linger: Duration::from_millis(5),
             compression: Codec::None,
             in_flight_max: 5,
@@ -83,6 +103,24 @@ impl ProducerConfig {
         self.acks = acks;
         self.idempotent = self.idempotent && acks == Acks::All;
         self
+    }
+
+    /// Returns the smallest and the largest size of a full batch.
+    pub(super) fn batch_bytes(&self) -> RangeInclusive<usize> {
+        let default = BatchSize::DEFAULT_BYTES;
+        match self.batch_size {
+            BatchSize::Fixed(bytes) => bytes..=bytes,
+            BatchSize::Adaptive if !self.idempotent => default..=default,
+            BatchSize::Adaptive => {
+                let max = BatchSize::ADAPTIVE_BYTES_MAX;
+                default..=self.request_bytes_max.clamp(default, max)
+            }
+        }
+    }
+
+    /// Returns the largest [`size_bytes`](super::ProducerRecord::size_bytes) of a record.
+    pub(super) fn record_bytes_max(&self) -> usize {
+        self.request_bytes_max.min(self.buffer_bytes)
     }
 
     pub(crate) fn check(&self) -> Result<(), ConfigError> {

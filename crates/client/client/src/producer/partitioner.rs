@@ -1,68 +1,45 @@
 //! Chooses a record's partition like Kafka's Java client.
 
-use std::{collections::HashMap, sync::Arc};
-
-use rand::seq::IndexedRandom;
+use rand::seq::IteratorRandom;
 
 use crate::metadata::Topic;
 
-/// Hashes keys to partitions, and tracks each topic's sticky partition for keyless records
+/// Hashes keys to the partitions of one topic, and tracks its sticky partition for keyless records
 /// (KIP-794).
 #[derive(Debug, Default)]
 pub(super) struct Partitioner {
-    sticky: HashMap<Arc<str>, Sticky>,
-}
-
-#[derive(Debug)]
-struct Sticky {
-    partition: i32,
-    bytes: usize,
+    sticky: Option<i32>,
+    sticky_bytes: usize,
 }
 
 impl Partitioner {
     /// Returns the partition for a record, or `None` if the topic has no partitions.
     ///
-    /// Keyless records stick to one partition for `sticky_bytes`, then switch to a random
+    /// Keyless records stick to one partition for `sticky_bytes_max`, then switch to a random
     /// partition with a leader. This fills batches and evens out the load over time.
     pub(super) fn choose(
         &mut self,
-        name: &Arc<str>,
         topic: &Topic,
         key: Option<&[u8]>,
         bytes: usize,
-        sticky_bytes: usize,
+        sticky_bytes_max: usize,
     ) -> Option<i32> {
         let count = i32::try_from(topic.partitions.len()).ok()?;
         if let Some(key) = key {
-            return to_positive(murmur2(key)).checked_rem(count);
+            return partition_for_key(key, count);
         }
-        let usable = |partition: i32| {
-            let known = topic.partitions.get(&partition);
+        let is_led = |partition: &i32| {
+            let known = topic.partitions.get(partition);
             known.is_some_and(|partition| partition.leader.is_some())
         };
-        if let Some(sticky) = self.sticky.get_mut(name)
-            && sticky.bytes < sticky_bytes
-            && usable(sticky.partition)
-        {
-            sticky.bytes += bytes;
-            return Some(sticky.partition);
+        if self.sticky_bytes >= sticky_bytes_max || self.sticky.filter(is_led).is_none() {
+            let any = (0..count).choose(&mut rand::rng());
+            let led = || (0..count).filter(is_led).choose(&mut rand::rng());
+            self.sticky = any.filter(is_led).or_else(led).or(any);
+            self.sticky_bytes = 0;
         }
-        let with_leader: Vec<i32> = topic
-            .partitions
-            .keys()
-            .copied()
-            .filter(|p| usable(*p))
-            .collect();
-        let all: Vec<i32> = topic.partitions.keys().copied().collect();
-        let candidates = if with_leader.is_empty() {
-            all
-        } else {
-            with_leader
-        };
-        let partition = *candidates.choose(&mut rand::rng())?;
+        self.sticky_bytes += bytes;
         self.sticky
-            .insert(Arc::clone(name), Sticky { partition, bytes });
-        Some(partition)
     }
 }
 
@@ -156,13 +133,12 @@ mod tests {
     #[test]
     fn keyless_records_are_sticky_and_avoid_leaderless_partitions() {
         let mut partitioner = Partitioner::default();
-        let name = Arc::from("t");
         let topic = topic(&[true, false, true, true]);
         let mut seen = BTreeSet::new();
         for _ in 0..200 {
-            let first = partitioner.choose(&name, &topic, None, 40, 100).unwrap();
-            let second = partitioner.choose(&name, &topic, None, 40, 100).unwrap();
-            let third = partitioner.choose(&name, &topic, None, 40, 100).unwrap();
+            let first = partitioner.choose(&topic, None, 40, 100).unwrap();
+            let second = partitioner.choose(&topic, None, 40, 100).unwrap();
+            let third = partitioner.choose(&topic, None, 40, 100).unwrap();
             assert!(first == second && second == third);
             seen.insert(first);
         }
@@ -172,9 +148,8 @@ mod tests {
     #[test]
     fn keys_keep_their_partition_whether_it_has_a_leader_or_not() {
         let mut partitioner = Partitioner::default();
-        let name = Arc::from("t");
         let topic = topic(&[false, false, true]);
-        let chosen = partitioner.choose(&name, &topic, Some(b"abc"), 40, 100);
+        let chosen = partitioner.choose(&topic, Some(b"abc"), 40, 100);
         assert_eq!(chosen, Some(479_470_107 % 3));
         assert_eq!(chosen, partition_for_key(b"abc", 3));
     }

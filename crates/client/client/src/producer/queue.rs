@@ -11,6 +11,8 @@
 //! * At most one batch is in flight until the first acknowledgement in a producer epoch. A broker
 //!   accepts any sequence from an unknown producer, so it could append the second batch without
 //!   the first.
+//! * Merging batches never makes a record fail: outside a transaction, which any refusal ends, a
+//!   merged batch that a broker refuses is resent in its parts.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -20,6 +22,7 @@ use ottla_types::Backoff;
 use ottla_wire::ErrorCode;
 
 use super::batch::{Batch, Identity, Order};
+use super::limit::BatchLimit;
 use super::record::DeliveryError;
 
 /// The producer settings that a partition queue uses.
@@ -28,7 +31,8 @@ pub(super) struct QueueRules {
     pub(super) idempotent: bool,
     pub(super) in_flight_max: usize,
     pub(super) linger: Duration,
-    pub(super) batch_bytes: usize,
+    pub(super) limit: BatchLimit,
+    pub(super) delivery_timeout: Duration,
     pub(super) retry_backoff: Duration,
     pub(super) retry_backoff_max: Duration,
 }
@@ -65,10 +69,11 @@ pub(super) struct Queue {
     rules: QueueRules,
     /// Batches that have never been sent. The last one may still accept records.
     waiting: VecDeque<Batch>,
+    limit: BatchLimit,
     /// Failed batches waiting to be resent, in their original order.
     retry: VecDeque<Batch>,
-    /// The send order of each in-flight batch.
-    in_flight: Vec<Order>,
+    /// The send order and the id of each in-flight batch.
+    in_flight: Vec<(Order, u64)>,
     /// The deduplication window: all sent batches, starting at the oldest incomplete batch.
     window: VecDeque<WindowEntry>,
     /// Whether a batch has failed, so that nothing is sent until all in-flight batches complete.
@@ -83,12 +88,15 @@ pub(super) struct Queue {
     not_before: Option<Instant>,
     /// Time when the last record was queued.
     used_at: Option<Instant>,
+    /// A delivery timeout after the last acknowledgement. No queued batch expires earlier.
+    deadline_min: Option<Instant>,
 }
 
 impl Queue {
     pub(super) fn new(rules: QueueRules) -> Queue {
         Queue {
             waiting: VecDeque::new(),
+            limit: rules.limit,
             retry: VecDeque::new(),
             in_flight: Vec::new(),
             window: VecDeque::new(),
@@ -101,19 +109,38 @@ impl Queue {
             backoff: Backoff::new(rules.retry_backoff, rules.retry_backoff_max),
             not_before: None,
             used_at: None,
+            deadline_min: None,
             rules,
         }
     }
 
     /// Returns the newest unsent batch if it has space for `bytes` more.
     pub(super) fn open_batch(&mut self, bytes: usize) -> Option<&mut Batch> {
-        let limit = self.rules.batch_bytes;
+        let limit = self.limit.min();
         let last = self.waiting.back_mut()?;
         (last.size_bytes() + bytes <= limit).then_some(last)
     }
 
     pub(super) fn push(&mut self, batch: Batch) {
         self.waiting.push_back(batch);
+    }
+
+    /// Returns the size of the newest unsent batch, which the next one is likely to reach.
+    pub(super) fn expected_bytes(&self) -> usize {
+        let last = self.waiting.back().map_or(0, Batch::size_bytes);
+        last.min(self.limit.min())
+    }
+
+    /// Returns the lowest id of an incomplete batch.
+    pub(super) fn first_id(&self) -> Option<u64> {
+        let queued = self.retry.iter().chain(self.waiting.front());
+        let in_flight = self.in_flight.iter().map(|(_, id)| *id);
+        queued.map(|batch| batch.id).chain(in_flight).min()
+    }
+
+    /// Sends small batches again, after a broker has throttled the producer.
+    pub(super) fn shrink(&mut self) {
+        self.limit.reset();
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -146,12 +173,29 @@ impl Queue {
         if self.window.len() >= self.rules.in_flight_max {
             return false;
         }
-        self.waiting.front().is_some_and(|first| {
-            flushing
-                || self.waiting.len() > 1
-                || first.size_bytes() >= self.rules.batch_bytes
-                || now >= first.created + self.rules.linger
+        let first = self.waiting.front();
+        first.is_some_and(|first| {
+            flushing || now >= first.created + self.rules.linger || self.is_full()
         })
+    }
+
+    /// Returns whether the waiting records fill a batch. While the broker has work, that is a
+    /// merged one.
+    fn is_full(&self) -> bool {
+        let mut missing = if self.in_flight.is_empty() {
+            self.limit.min()
+        } else {
+            self.limit.bytes()
+        };
+        self.waiting.iter().any(|batch| {
+            missing = missing.saturating_sub(batch.size_bytes());
+            missing == 0
+        })
+    }
+
+    fn deadline(&self, batch: &Batch) -> Instant {
+        self.deadline_min
+            .map_or(batch.deadline, |min| min.max(batch.deadline))
     }
 
     fn may_send_another(&self) -> bool {
@@ -169,8 +213,8 @@ impl Queue {
     /// Returns the next time after `now` at which a linger, backoff or delivery timeout expires.
     /// Earlier times are skipped, because those batches are waiting for a response.
     pub(super) fn next_wakeup(&self, now: Instant) -> Option<Instant> {
-        let batches = self.retry.iter().chain(&self.waiting);
-        let deadlines = batches.map(|batch| batch.deadline);
+        let batches = self.retry.iter().chain(self.waiting.front());
+        let deadlines = batches.map(|batch| self.deadline(batch));
         let linger = self
             .waiting
             .front()
@@ -181,7 +225,7 @@ impl Queue {
 
     /// Takes the next batch to send, after [`Queue::is_ready`] returned `true`. `fresh` is the
     /// producer id and epoch to use if the partition has none yet.
-    pub(super) fn take(&mut self, fresh: Option<Identity>) -> Option<Batch> {
+    pub(super) fn take(&mut self, fresh: Option<Identity>, now: Instant) -> Option<Batch> {
         if self.in_flight.is_empty() {
             self.is_draining = false;
             if std::mem::take(&mut self.must_bump) {
@@ -191,10 +235,9 @@ impl Queue {
         if self.rules.idempotent && self.identity.is_none() {
             self.identity = Some(fresh?);
         }
-        let mut batch = self
-            .retry
-            .pop_front()
-            .or_else(|| self.waiting.pop_front())?;
+        let mut batch = self.retry.pop_front().or_else(|| self.merge_waiting())?;
+        batch.sent_at = now;
+        batch.deadline = self.deadline(&batch);
         if batch.stamp.is_none()
             && let Some(identity) = self.identity
         {
@@ -214,14 +257,25 @@ impl Queue {
             }
         };
         batch.order = Some(order);
-        self.in_flight.push(order);
+        self.in_flight.push((order, batch.id));
+        Some(batch)
+    }
+
+    /// Takes the oldest unsent batch, with as many of the next ones as the limit allows.
+    fn merge_waiting(&mut self) -> Option<Batch> {
+        let mut batch = self.waiting.pop_front()?;
+        let mut room = self.limit.bytes().saturating_sub(batch.size_bytes());
+        while let Some(next) = self.waiting.pop_front_if(|next| next.size_bytes() <= room) {
+            room -= next.size_bytes();
+            batch.merge(next);
+        }
         Some(batch)
     }
 
     /// Applies the outcome of a batch's produce attempt.
     pub(super) fn complete(&mut self, mut batch: Batch, outcome: Outcome, now: Instant) {
         let order = batch.order.unwrap_or(Order(0, 0));
-        self.in_flight.retain(|in_flight| *in_flight != order);
+        self.in_flight.retain(|(in_flight, _)| *in_flight != order);
         match outcome {
             Outcome::Written {
                 base_offset,
@@ -234,6 +288,9 @@ impl Queue {
                     .is_none_or(|(identity, _)| Some(identity) == self.identity);
                 self.has_acked_batch |= is_current;
                 self.backoff.reset();
+                self.deadline_min = Some(now + self.rules.delivery_timeout);
+                self.limit
+                    .on_acknowledged(batch.size_bytes(), now.duration_since(batch.sent_at));
                 self.settle(order);
                 batch.succeed(base_offset, log_append_time, now);
             }
@@ -258,23 +315,18 @@ impl Queue {
                 batch.last_error = Some(code.to_string());
                 self.schedule_retry(batch, now, false);
             }
-            Outcome::TooLarge { .. } if batch.is_expired => {
+            Outcome::TooLarge { .. } if batch.record_count() > 1 => self.retry_in_parts(batch),
+            Outcome::TooLarge { code } => {
                 self.is_draining = true;
                 self.settle(order);
+                batch.fail(&rejected(code, batch.may_have_happened));
             }
-            Outcome::TooLarge { code } => match batch.split() {
-                Ok((first, second)) => {
-                    self.is_draining = true;
-                    self.add_to_window(order, second.order);
-                    self.insert_retry(second);
-                    self.insert_retry(first);
-                }
-                Err(mut single) => {
-                    single.fail(&rejected(code, single.may_have_happened));
-                    self.is_draining = true;
-                    self.settle(order);
-                }
-            },
+            Outcome::Failed(DeliveryError::Rejected {
+                may_have_happened: false,
+                ..
+            }) if batch.is_merged() && !batch.may_have_happened && batch.transaction.is_none() => {
+                self.retry_in_parts(batch);
+            }
             Outcome::Retry {
                 reason,
                 may_have_happened,
@@ -282,6 +334,7 @@ impl Queue {
             } => {
                 batch.may_have_happened |= may_have_happened;
                 batch.last_error = Some(reason);
+                self.limit.reset();
                 self.schedule_retry(batch, now, immediately);
             }
             Outcome::Failed(error) => {
@@ -324,7 +377,7 @@ impl Queue {
         let earlier_is_open = self
             .in_flight
             .iter()
-            .copied()
+            .map(|(order, _)| *order)
             .chain(self.retry.iter().filter_map(|earlier| earlier.order))
             .any(|earlier| Some(earlier) < batch.order);
         let is_current = batch
@@ -360,15 +413,22 @@ impl Queue {
         }
     }
 
-    /// Adds the second half of a split batch to the send window.
-    fn add_to_window(&mut self, first: Order, second: Option<Order>) {
-        let at = self.window.iter().position(|slot| slot.order == first);
-        if let (Some(at), Some(order)) = (at, second) {
-            let slot = WindowEntry {
-                order,
-                is_settled: false,
-            };
-            self.window.insert(at + 1, slot);
+    /// Splits a batch that the broker has refused, and resends the parts in its place.
+    fn retry_in_parts(&mut self, batch: Batch) {
+        self.is_draining = true;
+        self.limit.on_refused(batch.size_bytes());
+        let whole = batch.order.unwrap_or(Order(0, 0));
+        if batch.is_expired {
+            return self.settle(whole);
+        }
+        for part in batch.split() {
+            // The first part inherits the entry in the send window.
+            if let Some(order) = part.order.filter(|order| *order != whole) {
+                let at = self.window.partition_point(|slot| slot.order < order);
+                let is_settled = false;
+                self.window.insert(at, WindowEntry { order, is_settled });
+            }
+            self.insert_retry(part);
         }
     }
 
@@ -411,35 +471,32 @@ impl Queue {
     }
 
     /// Fails the queued batches whose delivery timeout has expired.
-    pub(super) fn expire(&mut self, now: Instant, failed: &mut Vec<u64>) {
-        let mut settled = Vec::new();
-        for list in [&mut self.retry, &mut self.waiting] {
-            list.retain_mut(|batch| {
-                if now < batch.deadline {
-                    return true;
-                }
-                batch.expire(false);
-                failed.push(batch.id);
-                settled.extend(batch.order);
-                false
-            });
+    pub(super) fn expire(&mut self, now: Instant) {
+        if self.deadline_min.is_some_and(|min| now < min) {
+            return;
         }
+        while let Some(mut batch) = self.waiting.pop_front_if(|batch| now >= batch.deadline) {
+            batch.expire(false);
+        }
+        let mut settled = Vec::new();
+        self.retry.retain_mut(|batch| {
+            if now >= batch.deadline {
+                batch.expire(false);
+                settled.extend(batch.order);
+            }
+            !batch.is_expired
+        });
         for order in settled {
             self.settle(order);
         }
     }
 
     /// Fails all batches that are not in flight.
-    pub(super) fn fail_all(
-        &mut self,
-        error: impl Fn(&Batch) -> DeliveryError,
-        failed: &mut Vec<u64>,
-    ) {
+    pub(super) fn fail_all(&mut self, error: impl Fn(&Batch) -> DeliveryError) {
         self.window.clear();
         for mut batch in self.retry.drain(..).chain(self.waiting.drain(..)) {
             let error = error(&batch);
             batch.fail(&error);
-            failed.push(batch.id);
         }
     }
 }

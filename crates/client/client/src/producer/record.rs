@@ -1,14 +1,9 @@
 //! Producer records, delivery results and their errors.
 
-use std::{
-    future::Future,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::{sync::oneshot, time::Instant};
+use tokio::time::Instant;
 
 use ottla_wire::ErrorCode;
 
@@ -187,26 +182,5 @@ impl DeliveryError {
             DeliveryError::TransactionAborted => true,
             DeliveryError::Unsupported(_) => false,
         }
-    }
-}
-
-/// A future that resolves when a record is acknowledged or has failed permanently.
-///
-/// Dropping it does not cancel the delivery.
-#[derive(Debug)]
-pub struct Delivery {
-    pub(super) receiver: oneshot::Receiver<Result<RecordMetadata, DeliveryError>>,
-}
-
-impl Future for Delivery {
-    type Output = Result<RecordMetadata, DeliveryError>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.receiver).poll(context).map(|received| {
-            // The runtime dropped the sender task, so the record may or may not have been sent.
-            received.unwrap_or(Err(DeliveryError::Closed {
-                may_have_happened: true,
-            }))
-        })
     }
 }

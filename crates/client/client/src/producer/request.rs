@@ -90,6 +90,8 @@ pub(super) struct PartitionOutcomes {
     missing: Outcome,
     /// Whether an error calls for a metadata refresh.
     pub(super) is_metadata_stale: bool,
+    /// Whether the producer has exceeded a quota.
+    pub(super) is_throttled: bool,
 }
 
 impl PartitionOutcomes {
@@ -99,6 +101,7 @@ impl PartitionOutcomes {
             outcomes: BTreeMap::new(),
             missing: outcome,
             is_metadata_stale,
+            is_throttled: false,
         }
     }
 
@@ -143,6 +146,7 @@ pub(super) fn parse_response(
         },
         false,
     );
+    outcomes.is_throttled = response.throttle_time_ms > 0;
     for (name, key) in keys {
         let found = response.responses.iter().find(|topic| match key {
             TopicKey::Id(id) => topic.topic_id == *id,

@@ -105,6 +105,8 @@ impl Sender {
 
     pub(super) async fn run(mut self) {
         let shutdown = self.cluster.shutdown().clone();
+        // Request the producer id while the first record waits for its topic's metadata.
+        self.has_identity();
         loop {
             let now = Instant::now();
             self.expire(now);
@@ -130,14 +132,12 @@ impl Sender {
         let now = Instant::now();
         // Hold the lock throughout, so that no record is queued before the accumulator closes.
         let mut accumulator = self.shared.accumulator.lock();
-        for request in std::mem::take(&mut self.requests).into_values() {
-            for batch in request.batches {
-                let closed = DeliveryError::Closed {
-                    may_have_happened: true,
-                };
-                accumulator.complete(batch, Outcome::Failed(closed), now);
-            }
-        }
+        let closed = Outcome::Failed(DeliveryError::Closed {
+            may_have_happened: true,
+        });
+        let requests = std::mem::take(&mut self.requests).into_values();
+        let in_flight = requests.flat_map(|request| request.batches);
+        accumulator.complete(in_flight.map(|batch| (batch, closed.clone())), now);
         accumulator.close(|batch| DeliveryError::Closed {
             may_have_happened: batch.may_have_happened,
         });
@@ -190,9 +190,10 @@ impl Sender {
     /// Sends all ready batches to their leaders.
     fn dispatch(&mut self, now: Instant) {
         let ready = self.shared.accumulator.lock().ready(now);
-        if ready.is_empty() || !self.has_identity() {
+        if ready.is_empty() {
             return;
         }
+        let has_identity = self.has_identity();
         let metadata = self.cluster.metadata();
         let mut by_leader: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
         for partition in ready {
@@ -213,8 +214,10 @@ impl Sender {
             match self.connections.get(&broker) {
                 Some(BrokerConnection::Connecting) => {}
                 Some(BrokerConnection::Open(connection)) if connection.is_open() => {
-                    let connection = connection.clone();
-                    self.fill(broker, &connection, &metadata, &partitions, now);
+                    if has_identity {
+                        let connection = connection.clone();
+                        self.fill(broker, &connection, &metadata, &partitions, now);
+                    }
                 }
                 Some(BrokerConnection::Open(_)) | None => self.connect(broker),
             }
@@ -318,7 +321,7 @@ impl Sender {
             if !accumulator.is_ready(partition, now) {
                 continue;
             }
-            if let Some(batch) = accumulator.take(partition, identity) {
+            if let Some(batch) = accumulator.take(partition, identity, now) {
                 bytes += batch.size_bytes();
                 batches.push(batch);
             }
@@ -440,9 +443,13 @@ impl Sender {
         }
         let now = Instant::now();
         let mut accumulator = self.shared.accumulator.lock();
-        for batch in batches {
+        let completed = batches.into_iter().map(|batch| {
             let outcome = outcomes.take(&batch.partition);
-            accumulator.complete(batch, outcome, now);
+            (batch, outcome)
+        });
+        accumulator.complete(completed, now);
+        if outcomes.is_throttled {
+            accumulator.shrink();
         }
     }
 

@@ -135,27 +135,53 @@ impl TransactionalProducer {
     ///
     /// # Errors
     /// No transaction is open, this record could not be queued, or an earlier record has failed.
-    pub async fn send(&mut self, mut record: ProducerRecord) -> Result<Delivery, TransactionError> {
+    pub async fn send(&mut self, record: ProducerRecord) -> Result<Delivery, TransactionError> {
+        let mut queued = None;
+        self.send_all(&[record], |delivery| queued = Some(delivery))
+            .await?;
+        Ok(queued.expect("the record was queued"))
+    }
+
+    /// Queues records in the open transaction, like [`Producer::send_all`].
+    ///
+    /// # Errors
+    /// As for [`send`](Self::send).
+    pub async fn send_all(
+        &mut self,
+        records: &[ProducerRecord],
+        mut on_queued: impl FnMut(Delivery),
+    ) -> Result<(), TransactionError> {
         self.check_open()?;
         self.state = State::MustAbort;
-        if self.session.version == TransactionVersion::V1 {
-            let deadline = self.deadline();
-            let handle = &self.producer.handle;
-            let partition = handle
-                .locate(&record, record.size_bytes(), deadline)
-                .await?;
-            record.partition = Some(partition.partition);
-            if !self.added.contains(&partition) {
-                self.needs_end_txn = true;
-                let added = self.session.add_partition(&partition, deadline).await;
-                added.map_err(|error| self.fail(TransactionError::from_write(error)))?;
-                self.added.insert(partition);
+        match self.session.version {
+            TransactionVersion::V1 => {
+                for record in records {
+                    let number = self.add_partition_of(record).await?;
+                    let located = [record.clone().partition(number)];
+                    self.producer.send_all(&located, &mut on_queued).await?;
+                }
+            }
+            TransactionVersion::V2 => {
+                self.needs_end_txn |= !records.is_empty();
+                self.producer.send_all(records, on_queued).await?;
             }
         }
-        let delivery = self.producer.send(record).await?;
-        self.needs_end_txn = true;
         self.state = State::Open;
-        Ok(delivery)
+        Ok(())
+    }
+
+    /// Chooses a record's partition, and adds it to the transaction with AddPartitionsToTxn.
+    async fn add_partition_of(&mut self, record: &ProducerRecord) -> Result<i32, TransactionError> {
+        let deadline = self.deadline();
+        let partition = self.producer.handle.locate(record, deadline).await?;
+        let number = partition.partition;
+        if !self.added.contains(&partition) {
+            self.needs_end_txn = true;
+            let added = self.session.add_partition(&partition, deadline).await;
+            added.map_err(|error| self.fail(TransactionError::from_write(error)))?;
+            self.added.insert(partition);
+        }
+        Ok(number)
     }
 
     /// Adds a consumer's offsets, from [`Consumer::group_offsets`](crate::Consumer::group_offsets),

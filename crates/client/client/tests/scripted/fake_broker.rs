@@ -78,6 +78,10 @@ pub(crate) struct Model {
     /// The appended record values, in log order.
     pub(crate) log: Vec<Bytes>,
     pub(crate) produce_requests: usize,
+    /// The size of each batch that was received.
+    pub(crate) batch_sizes: Vec<usize>,
+    /// The throttle time of every Produce response.
+    pub(crate) throttle_ms: i32,
     pub(crate) metadata_requests: usize,
     /// The topics named in Metadata requests.
     pub(crate) requested_topics: BTreeSet<String>,
@@ -288,6 +292,7 @@ impl Model {
             batch.attributes.is_transactional(),
             request.transactional_id.is_some()
         );
+        self.batch_sizes.push(records.len());
         if request.transactional_id.is_some() {
             self.transaction_requests.push(format!(
                 "Produce v{} epoch {} sequence {}",
@@ -357,7 +362,9 @@ impl Model {
         }
         respond(
             header,
-            &ProduceResponse::default().with_responses(vec![row]),
+            &ProduceResponse::default()
+                .with_responses(vec![row])
+                .with_throttle_time_ms(self.throttle_ms),
         )
     }
 

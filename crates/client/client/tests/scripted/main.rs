@@ -12,3 +12,4 @@ mod producing;
 mod redirects;
 mod seeking;
 mod transacting;
+mod waiting;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::fake_broker::{FakeCluster, Fault, TOPIC};
 use ottla_client::{
-    Acks, ClientConfig, Codec, DeliveryError, ErrorCode, Producer, ProducerConfig, ProducerRecord,
-    SendError,
+    Acks, BatchSize, ClientConfig, Codec, DeliveryError, ErrorCode, Producer, ProducerConfig,
+    ProducerRecord, SendError,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
@@ -43,7 +43,7 @@ fn log(cluster: &FakeCluster) -> Vec<usize> {
 
 /// Configures small batches, so that several are in flight at the same time.
 fn small_batches(mut config: ProducerConfig) -> ProducerConfig {
-    config.batch_bytes = 150;
+    config.batch_size = BatchSize::Fixed(150);
     config.linger = Duration::ZERO;
     config
 }
@@ -209,7 +209,7 @@ async fn send_times_out_when_the_buffer_is_full() {
     config.buffer_bytes = 5_000;
     config.block_max = Duration::from_millis(200);
     config.linger = Duration::from_secs(60);
-    config.batch_bytes = 100_000;
+    config.batch_size = BatchSize::Fixed(100_000);
     let producer = Producer::new(config).unwrap();
     let record = ProducerRecord::to(TOPIC).value(vec![b'1'; 2_000]);
     let _first = producer.send(record.clone()).await.unwrap();
@@ -301,7 +301,7 @@ async fn a_partition_is_not_starved_by_the_backlog_of_other_partitions() {
     cluster.model.lock().partitions = 3;
     let mut config = config(&cluster).acks(Acks::Leader);
     // Allow one batch per request and one request in flight.
-    config.batch_bytes = 1;
+    config.batch_size = BatchSize::Fixed(1);
     config.in_flight_max = 1;
     config.request_bytes_max = 200;
     let producer = Producer::new(config).unwrap();
@@ -345,4 +345,75 @@ async fn a_flush_ends_when_the_producer_is_closed() {
     ));
     let later = tokio::time::timeout(Duration::from_secs(5), producer.flush()).await;
     later.unwrap();
+}
+
+/// Queues a backlog of 3 MB at once, and returns the size of the largest batch that carried it.
+async fn largest_batch(
+    change: impl FnOnce(&FakeCluster, ProducerConfig) -> ProducerConfig,
+) -> usize {
+    let cluster = FakeCluster::start(1).await;
+    let producer = Producer::new(change(&cluster, config(&cluster))).unwrap();
+    let record = |number| ProducerRecord::to(TOPIC).value(format!("{number:01000}"));
+    let records = Vec::from_iter((0..3_000).map(record));
+    let mut deliveries = Vec::new();
+    let queued = producer.send_all(&records, |delivery| deliveries.push(delivery));
+    queued.await.unwrap();
+    for (offset, delivery) in (0..).zip(deliveries) {
+        assert_eq!(delivery.await.unwrap().offset, Some(offset));
+    }
+    assert_eq!(log(&cluster), Vec::from_iter(0..3_000));
+    let sizes = &cluster.model.lock().batch_sizes;
+    sizes.iter().copied().max().unwrap()
+}
+
+#[tokio::test]
+async fn only_an_idempotent_producer_without_a_size_or_a_throttle_merges_its_backlog() {
+    let merged = largest_batch(|_, config| config).await;
+    assert!((100_000..=1_000_000).contains(&merged), "{merged}");
+    let fixed = |_: &_, config| ProducerConfig {
+        batch_size: BatchSize::Fixed(BatchSize::DEFAULT_BYTES),
+        ..config
+    };
+    let throttled = |cluster: &FakeCluster, config| {
+        cluster.model.lock().throttle_ms = 1;
+        config
+    };
+    for largest in [
+        largest_batch(fixed).await,
+        largest_batch(throttled).await,
+        largest_batch(|_, config| config.acks(Acks::Leader)).await,
+    ] {
+        assert!(largest <= BatchSize::DEFAULT_BYTES, "{largest}");
+    }
+}
+
+#[tokio::test]
+async fn a_backlog_survives_faults_and_refusals_of_its_merged_batches() {
+    for fault in [
+        Fault::CloseAfterWrite,
+        Fault::Reject(ErrorCode::MessageTooLarge),
+        Fault::Reject(ErrorCode::InvalidRecord),
+    ] {
+        largest_batch(|cluster, config| {
+            cluster.script([None, Some(fault)]);
+            config
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn sending_many_records_stops_at_the_first_that_cannot_be_queued() {
+    let cluster = FakeCluster::start(1).await;
+    let producer = Producer::new(config(&cluster)).unwrap();
+    let record = |value: String| ProducerRecord::to(TOPIC).value(value);
+    let too_large = record("0".repeat(2 << 20));
+    for bad in [too_large, record("9".to_owned()).partition(7)] {
+        let records = [record("1".to_owned()), bad, record("2".to_owned())];
+        let mut queued = 0;
+        assert!(producer.send_all(&records, |_| queued += 1).await.is_err());
+        assert_eq!(queued, 1);
+    }
+    producer.flush().await;
+    assert_eq!(log(&cluster), [1, 1]);
 }

@@ -56,7 +56,7 @@ impl<'a> Summary<'a> {
             rate: arguments.rate.map(std::num::NonZeroU64::get),
             acks: name(arguments.batching.acks),
             compression: name(arguments.batching.compression),
-            batch_bytes: arguments.batching.batch_bytes,
+            batch_bytes: arguments.batch_bytes,
             linger_ms: arguments.linger().as_millis(),
             requests_per_s: (arguments.workload == Workload::Replay)
                 .then(|| report.records_per_s / arguments.request_records() as f64),

@@ -1,7 +1,7 @@
 //! `consume --last N`: finds the last N matching records of all partitions together.
 //!
 //! Offsets do not count records, because of compaction, transaction markers and filters. So each
-//! partition is read backwards in windows of doubling size, until it can have no later match.
+//! partition is read backwards in windows of growing size, until it can have no later match.
 //!
 //! # Invariants
 //! * Records are ordered by timestamp, but those of one partition always keep their order.
@@ -20,8 +20,8 @@ use crate::{
 
 /// Maximum memory for the records that wait to be printed.
 const BUFFER_BYTES_MAX: usize = 256 << 20;
-/// Approximate memory for one buffered record, in addition to its output.
-const ENTRY_BYTES: usize = 128;
+/// The least size of the first window. A fetch returns whole batches, so fewer offsets save nothing.
+const WINDOW_MIN: i64 = 64;
 
 /// The search for the last records.
 pub(super) struct LastRecords<'a> {
@@ -38,23 +38,26 @@ impl LastRecords<'_> {
         &mut self,
         count: u32,
         logs: &BTreeMap<TopicPartition, Range<i64>>,
-    ) -> Outcome<Vec<Vec<u8>>> {
+    ) -> Outcome<Newest> {
         let mut newest = Newest::new(count as usize);
+        let logs = logs.iter().enumerate();
         let mut windows: BTreeMap<TopicPartition, Window> = logs
-            .iter()
-            .map(|(partition, log)| (partition.clone(), Window::at_end(log)))
+            .map(|(index, (partition, log))| (partition.clone(), Window::at_end(index, log)))
             .collect();
-        let mut size = i64::from(count);
+        // A quarter more than an even share usually settles it at once.
+        let partitions = i64::try_from(windows.len()).unwrap_or(i64::MAX).max(1);
+        let mut size = (i64::from(count) * 5 / 4 / partitions).max(WINDOW_MIN.min(count.into()));
         loop {
-            windows.retain(|partition, window| {
+            windows.retain(|_, window| {
                 window.move_back(size);
-                !window.offsets.is_empty() && newest.accepts(&window.end_rank(partition))
+                !window.offsets.is_empty() && newest.accepts(window.end_rank())
             });
             if windows.is_empty() {
-                return Ok(newest.outputs.into_values().collect());
+                return Ok(newest);
             }
             self.read(&mut windows, &mut newest).await?;
-            size = size.saturating_mul(2);
+            newest.trim()?;
+            size = size.saturating_mul(4).max(WINDOW_MIN);
         }
     }
 
@@ -71,12 +74,12 @@ impl LastRecords<'_> {
                 let record = borrowed(consumed);
                 let window = windows.get_mut(&consumed.partition);
                 if let Some(rank) = window.and_then(|window| window.rank(consumed))
-                    && newest.accepts(&rank)
+                    && newest.accepts(rank)
                     && let Some(parts) = self.selector.select(&consumed.partition, &record).await?
                 {
-                    let mut output = Vec::new();
-                    self.format.write(consumed, &record, &parts, &mut output);
-                    newest.insert(rank, output)?;
+                    newest.insert(rank, |out| {
+                        self.format.write(consumed, &record, &parts, out)
+                    })?;
                 }
             }
         }
@@ -85,16 +88,18 @@ impl LastRecords<'_> {
 }
 
 /// The place of a record in the output.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// The record's timestamp, adjusted so that it never decreases within a partition.
     time: i64,
-    partition: TopicPartition,
+    /// The partition's index among those that are searched.
+    partition: usize,
     offset: i64,
 }
 
 /// The offsets of one partition that are being read.
 struct Window {
+    partition: usize,
     log_start_offset: i64,
     offsets: Range<i64>,
     /// The time of the first record after the window, which no record in the window may exceed.
@@ -104,8 +109,9 @@ struct Window {
 }
 
 impl Window {
-    fn at_end(log: &Range<i64>) -> Window {
+    fn at_end(partition: usize, log: &Range<i64>) -> Window {
         Window {
+            partition,
             log_start_offset: log.start,
             offsets: log.end..log.end,
             time_max: i64::MAX,
@@ -123,10 +129,10 @@ impl Window {
     }
 
     /// Returns a rank above that of every record in the window or before it.
-    fn end_rank(&self, partition: &TopicPartition) -> Rank {
+    fn end_rank(&self) -> Rank {
         Rank {
             time: self.time_max,
-            partition: partition.clone(),
+            partition: self.partition,
             offset: self.offsets.end,
         }
     }
@@ -141,48 +147,85 @@ impl Window {
         *latest = time.max(*latest);
         Some(Rank {
             time: *latest,
-            partition: record.partition.clone(),
+            partition: self.partition,
             offset: record.offset,
         })
     }
 }
 
-/// The output of the highest-ranked records so far.
-struct Newest {
-    count_max: usize,
-    outputs: BTreeMap<Rank, Vec<u8>>,
-    bytes: usize,
+/// The output of the highest-ranked records so far, and of others until the next trim.
+pub(super) struct Newest {
+    count: usize,
+    /// The outputs, one after the other.
+    bytes: Vec<u8>,
+    /// The rank of each output, and its place in `bytes`.
+    entries: Vec<(Rank, Range<usize>)>,
+    /// The lowest rank that the last trim kept, if it found enough records.
+    floor: Option<Rank>,
+    /// The memory at which the next trim is due.
+    trim_at_bytes: usize,
 }
 
 impl Newest {
-    fn new(count_max: usize) -> Newest {
+    fn new(count: usize) -> Newest {
         Newest {
-            count_max,
-            outputs: BTreeMap::new(),
-            bytes: 0,
+            count,
+            bytes: Vec::new(),
+            entries: Vec::new(),
+            floor: None,
+            trim_at_bytes: BUFFER_BYTES_MAX,
         }
     }
 
-    /// Returns whether a record of this rank would be kept.
-    fn accepts(&self, rank: &Rank) -> bool {
-        let oldest = self.outputs.keys().next();
-        self.outputs.len() < self.count_max || oldest.is_some_and(|oldest| rank > oldest)
+    /// Returns whether a record of this rank may be among the last.
+    fn accepts(&self, rank: Rank) -> bool {
+        self.floor.is_none_or(|floor| rank > floor)
     }
 
-    fn insert(&mut self, rank: Rank, output: Vec<u8>) -> Outcome {
-        self.bytes += ENTRY_BYTES + output.len();
-        self.outputs.insert(rank, output);
-        if self.outputs.len() > self.count_max
-            && let Some((_, oldest)) = self.outputs.pop_first()
-        {
-            self.bytes -= ENTRY_BYTES + oldest.len();
+    fn insert(&mut self, rank: Rank, write: impl FnOnce(&mut Vec<u8>)) -> Outcome {
+        let start = self.bytes.len();
+        write(&mut self.bytes);
+        self.entries.push((rank, start..self.bytes.len()));
+        if self.entries.len() / 2 >= self.count || self.size_bytes() > self.trim_at_bytes {
+            self.trim()?;
         }
-        if self.bytes > BUFFER_BYTES_MAX {
+        Ok(())
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.bytes.len() + size_of_val(&self.entries[..])
+    }
+
+    /// Drops all but the highest-ranked records.
+    fn trim(&mut self) -> Outcome {
+        if let Some(surplus) = self.entries.len().checked_sub(self.count) {
+            let mut ranks = Vec::from_iter(self.entries.iter().map(|(rank, _)| *rank));
+            let floor = *ranks.select_nth_unstable(surplus).1;
+            self.floor = Some(floor);
+            self.entries.retain(|(rank, _)| *rank >= floor);
+            let mut end = 0;
+            for (_, place) in &mut self.entries {
+                self.bytes.copy_within(place.clone(), end);
+                *place = end..end + place.len();
+                end = place.end;
+            }
+            self.bytes.truncate(end);
+        }
+        if self.size_bytes() > BUFFER_BYTES_MAX {
             let limit = show_bytes(BUFFER_BYTES_MAX as u64);
             let message = format!("the records of --last need more than {limit} of memory");
             return Err(Failure::failed(message).hint("ask for fewer, or use --since or --offset"));
         }
+        // Near the limit, trimming for each record would take quadratic time.
+        self.trim_at_bytes = BUFFER_BYTES_MAX.max(self.size_bytes() / 4 * 5);
         Ok(())
+    }
+
+    /// Returns the output of each record.
+    pub(super) fn oldest_first(&mut self) -> impl Iterator<Item = &[u8]> {
+        self.entries.sort_by_key(|(rank, _)| *rank);
+        let places = self.entries.iter();
+        places.map(|(_, place)| &self.bytes[place.clone()])
     }
 }
 
@@ -193,7 +236,7 @@ mod tests {
     #[test]
     fn a_partition_keeps_its_order_whatever_its_timestamps_are() {
         let timestamps = [50, 10, 900, 20, 40, 30, 5];
-        let mut window = Window::at_end(&(0..7));
+        let mut window = Window::at_end(0, &(0..7));
         let mut newest = Newest::new(6);
         for size in [2, 4, 8] {
             window.move_back(size);
@@ -209,11 +252,12 @@ mod tests {
                     headers: Vec::new(),
                 };
                 if let Some(rank) = window.rank(&record) {
-                    newest.insert(rank, vec![offset]).unwrap();
+                    newest.insert(rank, |out| out.push(offset)).unwrap();
                 }
             }
         }
-        let offsets = Vec::from_iter(newest.outputs.into_values().flatten());
+        newest.trim().unwrap();
+        let offsets = Vec::from_iter(newest.oldest_first().flatten().copied());
         assert_eq!(offsets, [1, 2, 3, 4, 5, 6]);
     }
 }

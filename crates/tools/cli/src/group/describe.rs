@@ -4,15 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use ottla_client::{
-    AdminError, CommittedOffset, ErrorCode, GroupDescription, GroupMember, GroupState, GroupType,
-    OffsetSpec, TopicPartition,
+    BlockingTransaction, GroupDescription, GroupMember, GroupState, OffsetSpec, TopicPartition,
 };
 use serde::Serialize;
 
-use super::diagnosis::Diagnosis;
+use super::{
+    diagnosis::Diagnosis,
+    lookup::{
+        ByPartition, Stored, existing, log_ends, require_existing, stored_offsets, topics_of,
+    },
+};
 use crate::{
     arguments::Format,
-    failure::{Failure, Outcome},
+    failure::Outcome,
     items::or_dash,
     offset_range::known_offsets,
     output::{Columns, print, print_json},
@@ -81,15 +85,21 @@ struct Row {
 }
 
 pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Outcome {
+    let mut seen = BTreeSet::new();
+    let names = arguments.groups.iter().map(String::as_str);
+    let names = Vec::from_iter(names.filter(|name| seen.insert(*name)));
+    let (results, mut diagnoses) = tokio::join!(
+        describe_all(session, &names),
+        Diagnosis::of(session, &names)
+    );
     let mut described = Vec::new();
-    for group in &arguments.groups {
-        let (result, diagnosis) =
-            tokio::join!(describe(session, group), Diagnosis::of(session, group));
+    for (group, result) in names.iter().zip(results?) {
+        let diagnosis = diagnoses.remove(*group);
         described.push(match (result, diagnosis) {
             (Ok(group), diagnosis) => Described { diagnosis, ..group },
             // A consumer can be stuck before it has created its group.
             (Err(_), Some(diagnosis)) if !diagnosis.group_exists => Described {
-                group: group.clone(),
+                group: (*group).to_owned(),
                 state: GroupState::Dead.to_string(),
                 diagnosis: Some(diagnosis),
                 ..Described::default()
@@ -191,78 +201,90 @@ fn notes(group: &Described) -> String {
     notes
 }
 
-/// Describes a group, or fails if it does not exist. Brokers report an unknown group as `Dead`.
-pub(crate) async fn existing(session: &Session, name: &str) -> Outcome<GroupDescription> {
-    let described = session.admin.describe_group(name).await;
-    let described =
-        described.map_err(|error| Failure::from(error).context(format!("group {name}")))?;
-    if described.state == GroupState::Dead && described.members.is_empty() {
-        return Err(Failure::not_found(format!("there is no group {name}"))
-            .hint("`ottla group list` lists the groups"));
-    }
+/// A group, with the partitions that it reads.
+struct Group<'a> {
+    name: &'a str,
+    description: GroupDescription,
+    stored: Stored,
+    partitions: BTreeSet<TopicPartition>,
+}
+
+/// What the leaders say about the partitions of all groups.
+struct Logs {
+    ends: ByPartition<i64>,
+    /// Only of partitions for which some group has no committed offset.
+    starts: ByPartition<i64>,
+}
+
+/// Returns a result for each of `names`, which must differ.
+async fn describe_all(session: &Session, names: &[&str]) -> Outcome<Vec<Outcome<Described>>> {
+    let mut descriptions = session.admin.describe_groups(names).await;
+    let mut stored = stored_offsets(session, &descriptions).await;
+    let groups = names.iter().filter_map(|name| {
+        let description = require_existing(name, descriptions.remove(*name)?);
+        let stored = stored.remove(*name)?;
+        Some(description.and_then(|description| {
+            let stored = stored?;
+            let assigned = description
+                .members
+                .iter()
+                .flat_map(|member| &member.assignment);
+            Ok(Group {
+                name,
+                partitions: stored.offsets.keys().chain(assigned).cloned().collect(),
+                description,
+                stored,
+            })
+        }))
+    });
+    let mut groups: Vec<Outcome<Group<'_>>> = groups.collect();
+    let logs = read_logs(session, &mut groups).await?;
+    let groups = groups.into_iter();
+    let mut described = Vec::from_iter(groups.map(|group| Ok(describe(group?, &logs))));
+    add_blocking_transactions(session, &mut described).await;
     Ok(described)
 }
 
-/// Returns the type of a group, or `None` if it does not exist.
-pub(crate) async fn group_type(session: &Session, name: &str) -> Outcome<Option<GroupType>> {
-    match session.admin.describe_group(name).await {
-        Err(AdminError::Rejected(error)) if error.code == ErrorCode::GroupIdNotFound => Ok(None),
-        described => Ok(Some(described?.kind)),
+/// Also adds to each group that subscribes the other partitions of its topics. Consumers that assign
+/// partitions manually, and so have no protocol type, may read only some.
+async fn read_logs(session: &Session, groups: &mut [Outcome<Group<'_>>]) -> Outcome<Logs> {
+    let partitions = groups.iter().flatten().flat_map(|group| &group.partitions);
+    let metadata = topics_of(session, partitions).await?;
+    for group in groups.iter_mut().flatten() {
+        if group.description.protocol_type.is_empty() {
+            continue;
+        }
+        for name in BTreeSet::from_iter(group.partitions.iter().map(|key| key.topic.clone())) {
+            let topic = metadata.topics.get(&name).into_iter();
+            let indexes = topic.flat_map(|topic| topic.partitions.keys());
+            let all = indexes.map(|index| TopicPartition::new(name.clone(), *index));
+            group.partitions.extend(all);
+        }
     }
-}
-
-type ByPartition<T> = BTreeMap<TopicPartition, T>;
-
-/// Returns a group's committed offsets, or a share group's start offsets and lags.
-pub(crate) async fn stored_offsets(
-    session: &Session,
-    name: &str,
-    is_share: bool,
-) -> Outcome<(ByPartition<CommittedOffset>, ByPartition<Option<i64>>)> {
-    if !is_share {
-        return Ok((
-            session.admin.group_offsets(name, None).await?,
-            BTreeMap::new(),
-        ));
-    }
-    let rows = session
-        .admin
-        .share_group_offsets(name)
-        .await?
-        .into_iter()
-        .map(|row| {
-            let partition = TopicPartition::new(row.topic.as_str(), row.partition);
-            (
-                (partition.clone(), CommittedOffset::new(row.start_offset)),
-                (partition, row.lag),
-            )
-        });
-    Ok(rows.unzip())
-}
-
-async fn describe(session: &Session, name: &str) -> Outcome<Described> {
-    let group = existing(session, name).await?;
-    let (committed, share_lags) =
-        stored_offsets(session, name, group.kind == GroupType::Share).await?;
-    let readers = readers(&group);
-    let mut partitions: BTreeSet<TopicPartition> = committed
-        .keys()
-        .chain(readers.keys().copied())
-        .cloned()
-        .collect();
-    // Consumers that assign partitions manually (no protocol type) may read only some partitions of
-    // a topic, so list a topic's other partitions only for groups that subscribe.
-    let reads_whole_topics = !group.protocol_type.is_empty();
-    let led = resolve(session, &mut partitions, reads_whole_topics).await?;
-    let ends = known_offsets(session, &led, OffsetSpec::Latest).await;
-    let uncommitted = ends.keys().filter(|key| !committed.contains_key(key));
+    let partitions = groups.iter().flatten().flat_map(|group| &group.partitions);
+    let ends = log_ends(session, &metadata, partitions).await;
+    let uncommitted = groups.iter().flatten().flat_map(|group| {
+        let known = group.partitions.iter().filter(|key| ends.contains_key(key));
+        known.filter(|key| !group.stored.offsets.contains_key(key))
+    });
     let uncommitted = Vec::from_iter(uncommitted.cloned());
     let starts = known_offsets(session, &uncommitted, OffsetSpec::Earliest).await;
+    Ok(Logs { ends, starts })
+}
+
+fn describe(group: Group<'_>, Logs { ends, starts }: &Logs) -> Described {
+    let Group {
+        name,
+        description: group,
+        stored,
+        partitions,
+    } = group;
+    let readers = readers(&group);
     let rows: Vec<Row> = partitions
         .iter()
         .map(|partition| {
             let reader = readers.get(partition);
-            let offset = committed.get(partition);
+            let offset = stored.offsets.get(partition);
             let end = ends.get(partition).copied();
             let lag = end.and_then(|end| match offset {
                 Some(offset) => Some(end.saturating_sub(offset.offset).max(0)),
@@ -275,7 +297,7 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
                 partition: partition.partition,
                 committed_offset: offset.map(|offset| offset.offset),
                 log_end_offset: end,
-                lag: share_lags.get(partition).copied().unwrap_or(lag),
+                lag: stored.share_lags.get(partition).copied().unwrap_or(lag),
                 metadata: offset
                     .map(|offset| offset.metadata.clone())
                     .filter(|metadata| !metadata.is_empty()),
@@ -292,7 +314,7 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
     // During a first rebalance, brokers do not report what the members subscribe to.
     let is_joining =
         rows.is_empty() && !group.members.is_empty() && group.state != GroupState::Stable;
-    Ok(Described {
+    Described {
         group: name.to_owned(),
         state: group.state.to_string(),
         r#type: group.kind.to_string(),
@@ -302,10 +324,10 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
         total_lag: (unknown_lag_partitions == 0 && !is_joining).then_some(known_lag),
         known_lag,
         unknown_lag_partitions,
-        blocking_transactions: blocking_transactions(session, &rows).await,
+        blocking_transactions: Vec::new(),
         partitions: rows,
         diagnosis: None,
-    })
+    }
 }
 
 /// Maps each assigned partition to its member. If several members of a share group have the same
@@ -318,51 +340,45 @@ fn readers(group: &GroupDescription) -> BTreeMap<&TopicPartition, &GroupMember> 
     readers
 }
 
-/// Returns the `partitions` that have a leader. With `whole_topics`, first extends `partitions`
-/// with all other partitions of their topics.
-pub(crate) async fn resolve(
-    session: &Session,
-    partitions: &mut BTreeSet<TopicPartition>,
-    whole_topics: bool,
-) -> Outcome<Vec<TopicPartition>> {
-    let names: BTreeSet<&str> = partitions
-        .iter()
-        .map(|partition| &*partition.topic)
-        .collect();
-    let names: Vec<&str> = names.into_iter().collect();
-    if names.is_empty() {
-        return Ok(Vec::new());
-    }
-    let metadata = session.admin.describe_topics(Some(&names)).await?;
-    for (name, topic) in metadata.topics.iter().filter(|_| whole_topics) {
-        let indexes = topic.partitions.keys();
-        partitions.extend(indexes.map(|index| TopicPartition::new(&**name, *index)));
-    }
-    let led = partitions
-        .iter()
-        .filter(|partition| metadata.leader(partition).is_some());
-    Ok(led.cloned().collect())
-}
-
-async fn blocking_transactions(session: &Session, rows: &[Row]) -> Vec<Blocking> {
-    let behind = rows
-        .iter()
-        .filter(|row| row.log_end_offset.is_some() && row.lag != Some(0));
-    let committed = behind.map(|row| {
+/// Returns the committed offset of each partition in which a group has not reached the end.
+fn behind(group: &Described) -> impl Iterator<Item = (TopicPartition, Option<i64>)> {
+    let rows = group.partitions.iter();
+    let behind = rows.filter(|row| row.log_end_offset.is_some() && row.lag != Some(0));
+    behind.map(|row| {
         let partition = TopicPartition::new(row.topic.as_str(), row.partition);
         (partition, row.committed_offset)
+    })
+}
+
+async fn add_blocking_transactions(session: &Session, groups: &mut [Outcome<Described>]) {
+    // A transaction blocks some group if it blocks the one that is furthest behind.
+    let mut lowest = ByPartition::new();
+    for (partition, offset) in groups.iter().flatten().flat_map(behind) {
+        let lowest = lowest.entry(partition).or_insert(offset);
+        *lowest = offset.min(*lowest);
+    }
+    let found = session.admin.blocking_transactions(lowest).await;
+    for group in groups.iter_mut().flatten().filter(|_| !found.is_empty()) {
+        let committed = ByPartition::from_iter(behind(group));
+        let blocking = found.iter().filter_map(|found| blocking(found, &committed));
+        group.blocking_transactions = blocking.collect();
+    }
+}
+
+/// Returns where a transaction blocks the group with these offsets, if anywhere.
+fn blocking(found: &BlockingTransaction, committed: &ByPartition<Option<i64>>) -> Option<Blocking> {
+    let stops = found.partitions.iter().filter(|(key, range)| {
+        committed
+            .get(key)
+            .is_some_and(|offset| *offset <= Some(range.start))
     });
-    let found = session.admin.blocking_transactions(committed.collect());
-    let blocking = found.await.into_iter().map(|found| Blocking {
-        transactional_id: found.transactional_id,
+    let stops = stops.map(|(key, range)| (format!("{}:{}", key.topic, key.partition), range.start));
+    let partitions = BTreeMap::from_iter(stops);
+    (!partitions.is_empty()).then(|| Blocking {
+        transactional_id: found.transactional_id.clone(),
         start_time_ms: found.start_time_ms,
-        partitions: found
-            .partitions
-            .iter()
-            .map(|(key, range)| (format!("{}:{}", key.topic, key.partition), range.start))
-            .collect(),
-    });
-    blocking.collect()
+        partitions,
+    })
 }
 
 #[derive(Serialize)]

@@ -1,10 +1,10 @@
 //! A group's diagnosis, as `group describe` prints it.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::Serialize;
 
-use ottla_client::{DiagnosedGroup, GroupStatus};
+use ottla_client::{Admin, DiagnosedGroup, GroupStatus};
 
 use crate::{session::Session, text::one_line};
 
@@ -27,22 +27,33 @@ struct Record {
 }
 
 impl Diagnosis {
-    /// Returns `None` if the group does not exist and nobody is trying to join it, or if the cluster
-    /// cannot diagnose groups.
-    pub(super) async fn of(session: &Session, group: &str) -> Option<Diagnosis> {
-        let mut response = session.admin.diagnose_groups(Some(&[group])).await.ok()?;
-        if let Some(row) = response.groups.pop() {
-            return Some(Diagnosis::from(row));
+    /// Omits a group if it does not exist and nobody is trying to join it, or if the cluster cannot
+    /// diagnose groups.
+    pub(super) async fn of(session: &Session, groups: &[&str]) -> BTreeMap<String, Diagnosis> {
+        let mut all = BTreeMap::new();
+        for groups in groups.chunks(Admin::DIAGNOSED_GROUPS_MAX) {
+            let Ok(response) = session.admin.diagnose_groups(Some(groups)).await else {
+                break;
+            };
+            if let Some(broker) = response.unreachable_brokers.first() {
+                let unknown = |group: &&str| ((*group).to_owned(), Diagnosis::unknown(broker));
+                all.extend(groups.iter().map(unknown));
+            }
+            let rows = response.groups.into_iter();
+            all.extend(rows.map(|row| (row.group_id.to_string(), row.into())));
         }
-        let broker = response.unreachable_brokers.first()?;
-        Some(Diagnosis {
+        all
+    }
+
+    fn unknown(broker: impl fmt::Display) -> Diagnosis {
+        Diagnosis {
             status: GroupStatus::Unknown.to_string(),
             cause: None,
             summary: format!("Broker {broker}, which may coordinate the group, has not responded."),
             advice: String::new(),
             records: Vec::new(),
             group_exists: true,
-        })
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use clap::Args;
 use ottla_client::{CommittedOffset, GroupType, MemberToRemove, TopicPartition};
 use serde_json::{Value, json};
 
-use super::describe::{existing, group_type, stored_offsets};
+use super::lookup::{existing, group_type, stored_offsets};
 use crate::{
     confirm::Confirm,
     failure::{Failure, Outcome},
@@ -38,22 +38,25 @@ pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Ou
     );
     arguments.confirm.require(&action)?;
     let mut report = Report::new(session.format);
-    for group in &selection.names {
-        let offsets = offsets_for_report(session, group).await;
-        let result = session.admin.delete_group(group).await;
-        report.add_detailed(group, "deleted", result.map(|()| details(offsets.as_ref())));
+    let names = Vec::from_iter(selection.names.iter().map(String::as_str));
+    let offsets = offsets_for_report(session, &names).await;
+    let mut results = session.admin.delete_groups(&names).await;
+    for (group, result) in names.iter().filter_map(|name| results.remove_entry(*name)) {
+        let result = result.map(|()| details(offsets.get(&group)));
+        report.add_detailed(group, "deleted", result);
     }
     report.end()
 }
 
 type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
 
-/// Returns the offsets of a group of any type, or `None` if they cannot be read.
-async fn offsets_for_report(session: &Session, group: &str) -> Option<Offsets> {
+/// Returns the offsets of groups of any type. Omits a group if they cannot be read.
+async fn offsets_for_report(session: &Session, names: &[&str]) -> BTreeMap<String, Offsets> {
     let session = session.for_report();
-    let is_share = group_type(&session, group).await.ok()? == Some(GroupType::Share);
-    let (offsets, _) = stored_offsets(&session, group, is_share).await.ok()?;
-    Some(offsets)
+    let groups = session.admin.describe_groups(names).await;
+    let stored = stored_offsets(&session, &groups).await.into_iter();
+    let known = stored.filter_map(|(name, stored)| Some((name, stored.ok()?.offsets)));
+    known.collect()
 }
 
 /// Reports deleted offsets with their values, so that they can be set again.
@@ -177,7 +180,7 @@ async fn share_offsets(session: &Session, arguments: &DeleteOffsetsArguments) ->
         .collect();
     let mut report = Report::new(session.format);
     let group = &arguments.group;
-    let stored = offsets_for_report(session, group).await;
+    let stored = offsets_for_report(session, &[group]).await.remove(group);
     let results = session
         .admin
         .delete_share_group_offsets(group, &topics)

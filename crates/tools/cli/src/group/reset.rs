@@ -8,7 +8,7 @@ use ottla_client::{
 };
 use serde::Serialize;
 
-use super::describe::{group_type, stored_offsets};
+use super::lookup::{group_type, share_offsets};
 use crate::{
     arguments::Format,
     clock::wall_clock_ms,
@@ -178,7 +178,11 @@ async fn selected(
     arguments: &ResetArguments,
     is_share: bool,
 ) -> Outcome<BTreeMap<TopicPartition, Option<i64>>> {
-    let (committed, _) = stored_offsets(session, &arguments.group, is_share).await?;
+    let committed = if is_share {
+        share_offsets(session, &arguments.group).await?.offsets
+    } else {
+        session.admin.group_offsets(&arguments.group, None).await?
+    };
     let mut partitions = partitions_of(session, &arguments.slices).await?;
     if arguments.all_topics {
         partitions.extend(committed.keys().cloned());

@@ -2,22 +2,30 @@
 
 use std::sync::{
     OnceLock,
-    atomic::{AtomicBool, AtomicU64, Ordering},
+    atomic::{AtomicU64, Ordering},
 };
 
 use ottla_client::{Delivery, DeliveryError, ErrorCode};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{SetOnce, mpsc};
 
+use super::input::Location;
 use crate::failure::{Exit, Failure, Outcome};
 
 /// Number of failures that are printed individually; later ones are only counted.
 const PRINTED_FAILURES_MAX: u64 = 5;
 
-/// A record that the producer has accepted and whose delivery is pending.
+/// Records of one chunk of input that the producer has accepted.
 pub(crate) struct InFlight {
-    pub(crate) location: String,
-    pub(crate) bytes: u64,
-    pub(crate) delivery: Delivery,
+    pub(super) start: Location,
+    pub(super) records: Vec<Pending>,
+}
+
+/// A record whose delivery is pending.
+pub(super) struct Pending {
+    /// Its line, counted from the start of the chunk.
+    pub(super) line: u64,
+    pub(super) bytes: u64,
+    pub(super) delivery: Delivery,
 }
 
 /// Delivery counters, which the progress bar reads concurrently.
@@ -27,9 +35,8 @@ pub(crate) struct DeliveryStats {
     failed: AtomicU64,
     maybe_written: AtomicU64,
     bytes: AtomicU64,
-    has_timed_out: AtomicBool,
-    /// Notified when a record has reached its delivery timeout.
-    pub(crate) timed_out: Notify,
+    /// Set when a record has reached its delivery timeout.
+    timed_out: SetOnce<()>,
     /// The error code of the first record that a broker rejected.
     rejection: OnceLock<ErrorCode>,
 }
@@ -51,8 +58,9 @@ impl DeliveryStats {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn has_timed_out(&self) -> bool {
-        self.has_timed_out.load(Ordering::Relaxed)
+    /// Waits until a record has reached its delivery timeout.
+    pub(crate) async fn timed_out(&self) {
+        self.timed_out.wait().await;
     }
 
     /// Combines `fed`, the result of reading and sending the input, with the delivery results into
@@ -64,7 +72,7 @@ impl DeliveryStats {
             (Ok(()), Some(code)) => Failure::failed(format!("records were rejected: {code}")),
             (Ok(()), None) => Failure::already_reported(Exit::Failed),
         };
-        Err(if self.has_timed_out() {
+        Err(if self.timed_out.initialized() {
             failure.hint("`ottla cluster health` shows whether brokers or the quorum are down")
         } else {
             failure
@@ -72,7 +80,7 @@ impl DeliveryStats {
     }
 
     /// Counts a failed record, and prints the error if it is one of the first few.
-    pub(crate) fn record_failure(&self, location: &str, reason: &str) {
+    pub(crate) fn record_failure(&self, location: &Location, reason: &str) {
         let before = self.failed.fetch_add(1, Ordering::Relaxed);
         if before < PRINTED_FAILURES_MAX {
             eprintln!("ottla: {location}: {reason}");
@@ -84,39 +92,41 @@ impl DeliveryStats {
 
 /// Awaits and counts each delivery in order until the channel is closed.
 pub(crate) async fn count(in_flight: &mut mpsc::Receiver<InFlight>, stats: &DeliveryStats) {
-    while let Some(record) = in_flight.recv().await {
-        match record.delivery.await {
-            Ok(_) => {
-                stats.delivered.fetch_add(1, Ordering::Relaxed);
-                stats.bytes.fetch_add(record.bytes, Ordering::Relaxed);
-            }
-            Err(error) => {
-                if error.may_have_happened() {
-                    stats.maybe_written.fetch_add(1, Ordering::Relaxed);
+    while let Some(InFlight { start, records }) = in_flight.recv().await {
+        for record in records {
+            match record.delivery.await {
+                Ok(_) => {
+                    stats.delivered.fetch_add(1, Ordering::Relaxed);
+                    stats.bytes.fetch_add(record.bytes, Ordering::Relaxed);
                 }
-                let mut reason = error.to_string();
-                match error {
-                    DeliveryError::TimedOut {
-                        last_error,
-                        may_have_happened,
-                    } => {
-                        stats.has_timed_out.store(true, Ordering::Relaxed);
-                        stats.timed_out.notify_one();
-                        reason += match (last_error, may_have_happened) {
-                            (Some(_), _) => "",
-                            (None, true) => ": the leader or an in-sync replica did not respond",
-                            (None, false) => {
-                                ": no leader was reachable, or no controller gave a producer id"
-                            }
-                        };
-                    }
-                    DeliveryError::Rejected { code, .. } => {
-                        stats.rejection.get_or_init(|| code);
-                    }
-                    _ => {}
-                }
-                stats.record_failure(&record.location, &reason);
+                Err(error) => count_failure(error, &start.after(record.line), stats),
             }
         }
     }
+}
+
+fn count_failure(error: DeliveryError, location: &Location, stats: &DeliveryStats) {
+    if error.may_have_happened() {
+        stats.maybe_written.fetch_add(1, Ordering::Relaxed);
+    }
+    let mut reason = error.to_string();
+    match error {
+        DeliveryError::TimedOut {
+            last_error,
+            may_have_happened,
+        } => {
+            // Only the first timeout sets it.
+            let _ = stats.timed_out.set(());
+            reason += match (last_error, may_have_happened) {
+                (Some(_), _) => "",
+                (None, true) => ": the leader or an in-sync replica did not respond",
+                (None, false) => ": no leader was reachable, or no controller gave a producer id",
+            };
+        }
+        DeliveryError::Rejected { code, .. } => {
+            stats.rejection.get_or_init(|| code);
+        }
+        _ => {}
+    }
+    stats.record_failure(location, &reason);
 }

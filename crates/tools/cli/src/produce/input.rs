@@ -2,10 +2,12 @@
 //! indefinitely.
 
 use std::{
+    fmt,
     fs::File,
-    io::{BufRead as _, BufReader, Read, Take},
+    io::{self, BufRead as _, BufReader, Read},
     os::fd::AsFd as _,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -13,11 +15,8 @@ use tokio::sync::mpsc;
 
 use crate::failure::{Failure, Outcome};
 
-/// Approximate size of the chunks of lines that the input thread passes to the producer.
-const CHUNK_BYTES: usize = 64 * 1024;
-const CHUNK_LINES: usize = 512;
 /// Maximum number of chunks queued between the input thread and the producer.
-const CHUNKS_MAX: usize = 8;
+const CHUNKS_MAX: usize = 4;
 const BUFFER_BYTES: usize = 256 * 1024;
 /// Maximum ratio of a JSON or base64 line's size to its record's size: an escaped control character
 /// takes six bytes. `ENCODED_EXTRA` covers the other JSON fields.
@@ -39,18 +38,66 @@ pub(crate) enum Mark {
     Data,
 }
 
-/// The input of one record: a line without its newline, or a whole file.
-pub(crate) struct Line {
-    pub(crate) location: String,
-    pub(crate) bytes: Bytes,
+/// Where the input of a record is.
+#[derive(Clone, Debug)]
+pub(crate) struct Location {
+    /// The input's name, if messages mention it.
+    pub(crate) name: Option<Arc<str>>,
+    /// `None` for a whole file.
+    pub(crate) line: Option<u64>,
+}
+
+impl Location {
+    /// Returns the location `count` lines further on.
+    pub(crate) fn after(&self, count: u64) -> Location {
+        Location {
+            name: self.name.clone(),
+            line: self.line.map(|line| line + count),
+        }
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.line, &self.name) {
+            (Some(line), Some(name)) => write!(f, "line {line} of {name}"),
+            (Some(line), None) => write!(f, "line {line}"),
+            (None, name) => f.write_str(name.as_deref().unwrap_or_default()),
+        }
+    }
 }
 
 pub(crate) type Chunk = Result<Lines, Failure>;
 
+/// Whole lines that were read together, or a whole file.
 pub(crate) struct Lines {
-    pub(crate) lines: Vec<Line>,
+    bytes: Bytes,
+    /// The location of the first line.
+    pub(crate) start: Location,
+    line_bytes_max: usize,
     /// Total input bytes read so far.
     pub(crate) bytes_read: u64,
+}
+
+impl Lines {
+    /// Returns the input of each record, without its newline. It shares the memory of the chunk.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Outcome<Bytes>> {
+        let is_file = self.start.line.is_none();
+        let searched = if is_file { &[] } else { &self.bytes[..] };
+        let unended = (is_file || !self.bytes.ends_with(b"\n")).then_some(self.bytes.len());
+        let mut from = 0;
+        let ends = memchr::memchr_iter(b'\n', searched).chain(unended);
+        ends.zip(0..).map(move |(end, index)| {
+            let line = self.bytes.slice(from..end);
+            from = end + 1;
+            if line.len() > self.line_bytes_max {
+                let location = self.start.after(index);
+                return Err(Failure::failed(format!("{location} is too long"))
+                    .hint("raise --max-record-bytes to allow larger records"));
+            }
+            Ok(line)
+        })
+    }
 }
 
 pub(crate) struct Input {
@@ -133,123 +180,78 @@ fn read_all(
             Mark::Encoding => Box::new(ottla_text::unmarked(source.file)),
             Mark::Data => Box::new(source.file),
         };
-        let mut reader = Reader {
-            name: source.name,
-            reader: BufReader::with_capacity(BUFFER_BYTES, input),
-            unit,
-            line_bytes_max,
-            number: 0,
-            failure: None,
-        };
-        loop {
-            match reader.chunk(&mut bytes_read) {
-                Ok(lines) if lines.is_empty() => break,
-                Ok(lines) => {
-                    let lines = Lines { lines, bytes_read };
-                    if sender.blocking_send(Ok(lines)).is_err() {
-                        return; // The producer has stopped receiving input.
-                    }
-                }
-                Err(failure) => {
-                    let _ = sender.blocking_send(Err(failure));
-                    return;
-                }
+        let mut reader = Reader::new(&source.name, input, unit, line_bytes_max);
+        while let Some(chunk) = reader.chunk(&mut bytes_read).transpose() {
+            let is_failure = chunk.is_err();
+            if sender.blocking_send(chunk).is_err() || is_failure {
+                return;
             }
         }
     }
 }
 
 struct Reader<R> {
-    name: String,
     reader: BufReader<R>,
-    unit: Unit,
+    /// The location of the next chunk, or `None` once the input has ended.
+    next: Option<Location>,
     line_bytes_max: usize,
-    number: u64,
-    /// A read error that is held back until the lines before it have been returned. Those lines are
-    /// then all sent, and the user can resume at the line that the error names.
-    failure: Option<Failure>,
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads at least one line, plus further buffered lines up to the chunk size. Returns no lines
-    /// at end of file.
-    fn chunk(&mut self, bytes_read: &mut u64) -> Outcome<Vec<Line>> {
-        if let Some(failure) = self.failure.take() {
-            return Err(failure);
+    fn new(name: &str, input: R, unit: Unit, line_bytes_max: usize) -> Reader<R> {
+        let start = Location {
+            name: Some(name.into()),
+            line: matches!(unit, Unit::Line).then_some(1),
+        };
+        Reader {
+            reader: BufReader::with_capacity(BUFFER_BYTES, input),
+            next: Some(start),
+            line_bytes_max,
         }
-        let mut lines = Vec::new();
-        let mut bytes = 0;
-        while bytes < CHUNK_BYTES && lines.len() < CHUNK_LINES {
-            let next = match self.unit {
-                Unit::Line => self.line(bytes_read),
-                Unit::File => self.whole_file(bytes_read),
+    }
+
+    /// Reads one line and those that have arrived with it, or a whole file, even an empty one.
+    fn chunk(&mut self, bytes_read: &mut u64) -> Outcome<Option<Lines>> {
+        let Some(start) = self.next.take() else {
+            return Ok(None);
+        };
+        let bytes = self.read(start.line.is_some());
+        let bytes = bytes.map_err(|error| Failure::failed(error.to_string()).context(&start))?;
+        if start.line.is_some() {
+            if bytes.is_empty() {
+                return Ok(None);
+            }
+            let count = memchr::memchr_iter(b'\n', &bytes).count();
+            self.next = bytes.ends_with(b"\n").then(|| start.after(count as u64));
+        }
+        *bytes_read += bytes.len() as u64;
+        Ok(Some(Lines {
+            bytes: bytes.into(),
+            start,
+            line_bytes_max: self.line_bytes_max,
+            bytes_read: *bytes_read,
+        }))
+    }
+
+    /// Reads up to the end, or until a record is too long, or with `is_lines` up to a newline.
+    fn read(&mut self, is_lines: bool) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        while bytes.len() <= self.line_bytes_max {
+            let buffer = match self.reader.fill_buf() {
+                Ok([]) => break,
+                Ok(buffer) => buffer,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Err(error),
             };
-            let line = match next {
-                Ok(Some(line)) => line,
-                Ok(None) => break,
-                Err(failure) if lines.is_empty() => return Err(failure),
-                Err(failure) => {
-                    self.failure = Some(failure);
-                    break;
-                }
-            };
-            bytes += line.bytes.len();
-            lines.push(line);
-            if self.reader.buffer().is_empty() {
+            let newline = memchr::memrchr(b'\n', buffer).filter(|_| is_lines);
+            let length = newline.map_or(buffer.len(), |at| at + 1);
+            bytes.extend_from_slice(&buffer[..length]);
+            self.reader.consume(length);
+            if newline.is_some() {
                 break;
             }
         }
-        Ok(lines)
-    }
-
-    /// Returns the whole input, even if it is empty, and `None` from then on.
-    fn whole_file(&mut self, bytes_read: &mut u64) -> Outcome<Option<Line>> {
-        if self.number > 0 {
-            return Ok(None);
-        }
-        self.number = 1;
-        let mut bytes = Vec::new();
-        let limit = u64::try_from(self.line_bytes_max).unwrap_or(u64::MAX);
-        let mut reader = Read::take(&mut self.reader, limit.saturating_add(1));
-        let read = reader.read_to_end(&mut bytes).map_err(|error| {
-            Failure::failed(error.to_string()).context(format!("read {}", self.name))
-        })?;
-        *bytes_read += read as u64;
-        if read > self.line_bytes_max {
-            return Err(Failure::failed(format!("{} is too long", self.name))
-                .hint("raise --max-record-bytes to allow larger records"));
-        }
-        Ok(Some(Line {
-            location: self.name.clone(),
-            bytes: bytes.into(),
-        }))
-    }
-
-    fn line(&mut self, bytes_read: &mut u64) -> Outcome<Option<Line>> {
-        let mut bytes = Vec::new();
-        // Read up to two extra bytes: one to detect an overlong line and one for the newline.
-        let limit = u64::try_from(self.line_bytes_max).unwrap_or(u64::MAX);
-        let mut reader: Take<&mut BufReader<R>> =
-            Read::take(&mut self.reader, limit.saturating_add(2));
-        let read = reader.read_until(b'\n', &mut bytes);
-        let location = format!("line {} of {}", self.number + 1, self.name);
-        let read = read.map_err(|error| Failure::failed(error.to_string()).context(&location))?;
-        if read == 0 {
-            return Ok(None);
-        }
-        self.number += 1;
-        *bytes_read += read as u64;
-        if bytes.last() == Some(&b'\n') {
-            bytes.pop();
-        }
-        if bytes.len() > self.line_bytes_max {
-            return Err(Failure::failed(format!("{location} is too long"))
-                .hint("raise --max-record-bytes to allow longer lines"));
-        }
-        Ok(Some(Line {
-            location,
-            bytes: bytes.into(),
-        }))
+        Ok(bytes)
     }
 }
 
@@ -257,58 +259,60 @@ impl<R: Read> Reader<R> {
 mod tests {
     use super::*;
 
-    fn lines(text: &[u8], line_bytes_max: usize) -> Result<Vec<Vec<u8>>, Failure> {
-        let mut reader = Reader {
-            name: "test".to_owned(),
-            reader: BufReader::new(text),
-            unit: Unit::Line,
-            line_bytes_max,
-            number: 0,
-            failure: None,
-        };
+    /// Returns the records of `text`, up to the first failure.
+    fn read(text: &[u8], unit: Unit, line_bytes_max: usize) -> (Vec<Bytes>, Option<String>) {
+        let mut reader = Reader::new("test", text, unit, line_bytes_max);
         let mut all = Vec::new();
         let mut bytes_read = 0;
-        loop {
-            let chunk = reader.chunk(&mut bytes_read)?;
-            if chunk.is_empty() {
-                assert_eq!(bytes_read, text.len() as u64);
-                return Ok(all);
+        while let Some(chunk) = reader.chunk(&mut bytes_read).unwrap() {
+            for line in chunk.iter() {
+                match line {
+                    Ok(line) => all.push(line),
+                    Err(failure) => return (all, Some(failure.message)),
+                }
             }
-            all.extend(chunk.into_iter().map(|line| line.bytes.to_vec()));
         }
+        assert_eq!(bytes_read, text.len() as u64);
+        (all, None)
+    }
+
+    fn lines(text: &[u8]) -> Vec<Bytes> {
+        let (lines, failure) = read(text, Unit::Line, 9);
+        assert_eq!(failure, None);
+        lines
     }
 
     #[test]
     fn the_final_newline_is_optional() {
-        assert_eq!(lines(b"", 9).unwrap(), Vec::<Vec<u8>>::new());
+        assert!(lines(b"").is_empty());
+        assert_eq!(lines(b"a\n\nb"), ["a", "", "b"]);
+        assert_eq!(lines(b"\xff\r\n"), [&b"\xff\r"[..]]);
+        assert_eq!(lines(b"123456789\n"), ["123456789"]);
+    }
+
+    #[test]
+    fn lines_are_whole_and_numbered_across_chunks() {
+        let text = "123456\n".repeat(100_000) + "1234567890\nc\n";
+        let (lines, failure) = read(text.as_bytes(), Unit::Line, 9);
+        assert_eq!(lines, vec!["123456"; 100_000]);
+        assert_eq!(failure.unwrap(), "line 100001 of test is too long");
+    }
+
+    #[test]
+    fn an_endless_line_is_refused_before_it_is_read() {
+        let mut reader = Reader::new("test", io::repeat(b'x'), Unit::Line, 9);
+        let chunk = reader.chunk(&mut 0).unwrap().unwrap();
+        assert!(chunk.iter().next().unwrap().is_err());
+        assert!(reader.chunk(&mut 0).unwrap().is_none());
+    }
+
+    #[test]
+    fn a_file_is_one_record_even_if_it_is_empty() {
+        assert_eq!(read(b"", Unit::File, 9).0, [""]);
+        assert_eq!(read(b"a\nb\n", Unit::File, 9).0, ["a\nb\n"]);
         assert_eq!(
-            lines(b"a\n\nb", 9).unwrap(),
-            [b"a".to_vec(), b"".to_vec(), b"b".to_vec()]
+            read(b"1234\n67890", Unit::File, 9).1.unwrap(),
+            "test is too long"
         );
-        assert_eq!(lines(b"\xff\r\n", 9).unwrap(), [b"\xff\r".to_vec()]);
-        let many = "x\n".repeat(2000);
-        assert_eq!(lines(many.as_bytes(), 9).unwrap().len(), 2000);
-    }
-
-    #[test]
-    fn lines_before_an_overlong_line_are_returned_before_the_error() {
-        let mut reader = Reader {
-            name: "test".to_owned(),
-            reader: BufReader::new(&b"a\nb\n1234567890\nc\n"[..]),
-            unit: Unit::Line,
-            line_bytes_max: 9,
-            number: 0,
-            failure: None,
-        };
-        assert_eq!(reader.chunk(&mut 0).unwrap().len(), 2);
-        assert!(reader.chunk(&mut 0).is_err());
-    }
-
-    #[test]
-    fn overlong_lines_are_rejected() {
-        assert!(lines(b"123456789\n", 9).is_ok());
-        let failure = lines(b"ok\n1234567890\n", 9).unwrap_err();
-        assert!(failure.message.contains("line 2 of test"), "{failure}");
-        assert!(lines(&[b'x'; 100], 9).is_err());
     }
 }

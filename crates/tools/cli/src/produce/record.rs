@@ -126,8 +126,8 @@ impl LineParser {
         Ok(Some(bytes))
     }
 
-    async fn read_json(&mut self, line: &[u8], record: &mut ProducerRecord) -> Result<(), String> {
-        let input = InputRecord::parse(line).map_err(|error| explain(&error))?;
+    async fn read_json(&mut self, line: &Bytes, record: &mut ProducerRecord) -> Result<(), String> {
+        let input = InputRecord::parse_shared(line).map_err(|error| explain(&error))?;
         record.headers.extend(input.headers);
         // A key in the JSON object overrides `--key`.
         if let Some(key) = input.key {
@@ -168,8 +168,7 @@ fn is_text(bytes: &[u8]) -> bool {
 }
 
 fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
-    line.windows(separator.len())
-        .position(|window| window == separator)
+    memchr::memmem::find(line, separator)
 }
 
 #[cfg(test)]

@@ -5,12 +5,13 @@ use std::time::Duration;
 use ottla_client::{
     Producer, ProducerConfig, TransactionConfig, TransactionError, TransactionalProducer,
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::sleep;
 
+use super::deliveries::DeliveryStats;
 use crate::failure::{Failure, Outcome};
 
-/// Extra time after the delivery timeout in which the producer can report expired records. Also the
-/// minimum time allowed for aborting the transaction.
+/// Time after the first delivery timeout in which the producer can report other expired records.
+/// Also the time allowed for aborting the transaction then.
 const GRACE: Duration = Duration::from_millis(500);
 
 pub(crate) enum Sink {
@@ -33,21 +34,19 @@ impl Sink {
     }
 
     /// Delivers the queued records. `fed` is the result of reading and queueing the input, and
-    /// decides whether a transaction is committed or aborted. `limit` is the records' remaining
-    /// delivery time. It bounds the flush, which would also wait for responses to expired records.
-    pub(crate) async fn finish(&mut self, fed: Outcome, limit: Duration) -> Outcome {
-        let began = Instant::now();
-        let limit = limit.saturating_add(GRACE);
+    /// decides whether a transaction is committed or aborted. The first delivery timeout ends the
+    /// flush, which would also wait for responses to expired records.
+    pub(crate) async fn finish(&mut self, fed: Outcome, stats: &DeliveryStats) -> Outcome {
         let producer = match self {
             Sink::Plain(producer) => {
-                let _ = timeout(limit, producer.flush()).await;
+                unless_timed_out(stats, producer.flush()).await;
                 return fed;
             }
             Sink::Transaction(producer) => producer,
         };
         let mut failure = match fed {
             Err(failure) => failure,
-            Ok(()) if timeout(limit, producer.flush()).await.is_err() => {
+            Ok(()) if unless_timed_out(stats, producer.flush()).await.is_none() => {
                 Failure::failed("records were not delivered in time")
             }
             Ok(()) => match producer.commit().await {
@@ -62,11 +61,10 @@ impl Sink {
             },
         };
         failure.message.push_str("; nothing was committed");
-        let left = limit.saturating_sub(began.elapsed()).max(GRACE);
-        match timeout(left, producer.abort()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => eprintln!("ottla: abort the transaction: {error}"),
-            Err(_) => eprintln!("ottla: the transaction stays open until --transaction-timeout"),
+        match unless_timed_out(stats, producer.abort()).await {
+            Some(Ok(())) => {}
+            Some(Err(error)) => eprintln!("ottla: abort the transaction: {error}"),
+            None => eprintln!("ottla: the transaction stays open until --transaction-timeout"),
         }
         Err(failure)
     }
@@ -77,5 +75,17 @@ impl Sink {
             Sink::Plain(producer) => producer.close(Duration::ZERO).await,
             Sink::Transaction(producer) => producer.close().await,
         }
+    }
+}
+
+/// Runs `step`, but only for [`GRACE`] once a record has reached its delivery timeout.
+async fn unless_timed_out<T>(stats: &DeliveryStats, step: impl Future<Output = T>) -> Option<T> {
+    let too_late = async {
+        stats.timed_out().await;
+        sleep(GRACE).await;
+    };
+    tokio::select! {
+        output = step => Some(output),
+        () = too_late => None,
     }
 }

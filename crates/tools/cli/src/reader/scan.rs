@@ -27,6 +27,10 @@ impl Scan<'_> {
         let consumer = &mut reader.consumer;
         let partitions = wanted.clone().map(|(partition, _)| partition.clone());
         consumer.assign(partitions).await;
+        let ends = wanted
+            .clone()
+            .map(|(partition, range)| (partition.clone(), range.end));
+        consumer.stop_at(ends.collect());
         for (partition, range) in wanted {
             consumer.seek(partition, range.start).map_err(failure)?;
         }

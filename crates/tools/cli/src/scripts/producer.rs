@@ -2,9 +2,10 @@
 
 mod line;
 
-use std::{io::IsTerminal as _, time::Duration};
+use std::{fmt::Display, io::IsTerminal as _, time::Duration};
 
-use ottla_client::{Acks, Codec, Producer, ProducerConfig, SendError};
+use bytes::Bytes;
+use ottla_client::{Acks, BatchSize, Codec, Producer, ProducerConfig};
 use tokio::sync::mpsc;
 
 use self::line::LineFormat;
@@ -18,9 +19,9 @@ use crate::{
     failure::{Exit, Failure, Outcome},
     output::print,
     produce::{
-        IN_FLIGHT_MAX,
-        deliveries::{self, DeliveryStats, InFlight},
-        input::{self, Chunk, Mark, Unit},
+        deliveries::{self, DeliveryStats},
+        feed::Feed,
+        input::{self, Chunk, Location, Mark, Unit},
         sink::Sink,
     },
     signals::Signals,
@@ -94,34 +95,30 @@ async fn run(options: &Options) -> Result {
     }
     let settings = Settings::load(options, "console-producer", &KEYS, &overrides)?;
     let config = config(&settings)?;
-    let mut limit = config.delivery_timeout;
     let record_bytes_max = config.request_bytes_max;
     let patience = config.block_max.max(Duration::from_secs(1));
     let producer = Producer::new(config).map_err(|error| Error::Usage(error.to_string()))?;
     settings.connect_within(patience).await?;
     let mut signals = Signals::new()?;
     let mut input = input::start(&[], Unit::Line, Mark::Encoding, record_bytes_max)?;
-    let (accepted, mut in_flight) = mpsc::channel(IN_FLIGHT_MAX);
+    let (accepted, mut in_flight) = Feed::channel();
     let stats = DeliveryStats::default();
     let feeding = async {
-        let feed = Feed {
-            producer: &producer,
+        let mut sink = Sink::Plain(producer.clone());
+        let console = Console {
+            feed: Feed::new(&mut sink, &stats, accepted, |error| {
+                Failure::failed(error.to_string())
+            }),
             format,
-            is_sync: options.has("sync"),
-            accepted,
-            stats: &stats,
+            sync: options.has("sync").then_some(&producer),
         };
         let fed = tokio::select! {
-            fed = feed.send_all(&mut input.lines) => fed,
-            () = stats.timed_out.notified() => {
-                limit = Duration::ZERO;
-                Err(Failure::failed("The rest of the input was not sent."))
-            }
+            fed = console.send_all(&mut input.lines) => fed,
+            () = stats.timed_out() => Err(Failure::failed("The rest of the input was not sent.")),
             () = signals.next() => Err(Failure::already_reported(Exit::Interrupted)),
         };
-        let mut sink = Sink::Plain(producer.clone());
         let finished = tokio::select! {
-            finished = sink.finish(fed, limit) => finished,
+            finished = sink.finish(fed, &stats) => finished,
             () = signals.next() => Err(Failure::already_reported(Exit::Interrupted)),
         };
         sink.close().await;
@@ -148,7 +145,11 @@ fn config(settings: &Settings) -> Result<ProducerConfig> {
         _ => return Err(settings.invalid("compression.type")),
     };
     settings.set("enable.idempotence", &mut config.idempotent)?;
-    settings.set("batch.size", &mut config.batch_bytes)?;
+    if settings.get("batch.size").is_some() {
+        let mut bytes = 0;
+        settings.set("batch.size", &mut bytes)?;
+        config.batch_size = BatchSize::Fixed(bytes);
+    }
     settings.set("buffer.memory", &mut config.buffer_bytes)?;
     settings.set("max.request.size", &mut config.request_bytes_max)?;
     settings.set(
@@ -162,59 +163,61 @@ fn config(settings: &Settings) -> Result<ProducerConfig> {
 }
 
 /// Converts input lines to records and sends them.
-struct Feed<'a> {
-    producer: &'a Producer,
+struct Console<'a> {
+    feed: Feed<'a>,
     format: LineFormat,
-    is_sync: bool,
-    accepted: mpsc::Sender<InFlight>,
-    stats: &'a DeliveryStats,
+    /// With `--sync`, the producer to which each record is sent on its own.
+    sync: Option<&'a Producer>,
 }
 
-impl Feed<'_> {
-    async fn send_all(self, chunks: &mut mpsc::Receiver<Chunk>) -> Outcome {
+/// The location from which lines are counted.
+const START: Location = Location {
+    name: None,
+    line: Some(0),
+};
+
+impl Console<'_> {
+    async fn send_all(mut self, chunks: &mut mpsc::Receiver<Chunk>) -> Outcome {
         let is_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let prompt = || if is_terminal { print(">") } else { Ok(()) };
         let mut number = 0;
         prompt()?;
         while let Some(chunk) = chunks.recv().await {
-            for line in chunk?.lines {
-                // In Java, a carriage return ends a line too.
-                let text = line.bytes.strip_suffix(b"\r").unwrap_or(&line.bytes);
-                for text in text.split(|byte| *byte == b'\r') {
-                    number += 1;
-                    self.send(text, number).await?;
-                    prompt()?;
+            let added = async {
+                for line in chunk?.iter() {
+                    let line = line?;
+                    // In Java, a carriage return ends a line too.
+                    let text = line.strip_suffix(b"\r").unwrap_or(&line);
+                    let mut from = 0;
+                    for end in memchr::memchr_iter(b'\r', text).chain([text.len()]) {
+                        number += 1;
+                        self.add(&line.slice(from..end), number).await?;
+                        from = end + 1;
+                        prompt()?;
+                    }
                 }
-            }
+                Outcome::Ok(())
+            };
+            // The lines before a malformed one are sent.
+            let added = added.await;
+            self.feed.send(&START).await.and(added)?;
         }
         Ok(())
     }
 
-    async fn send(&self, line: &[u8], number: u64) -> Outcome {
-        let location = format!("line {number}");
-        let failed =
-            |error: &dyn std::fmt::Display| Failure::failed(format!("{location}: {error}"));
-        let delivery = match self.producer.send(self.format.record(line, number)?).await {
-            Ok(delivery) => delivery,
-            Err(error @ SendError::TooLarge { .. }) if !self.is_sync => {
-                self.stats.record_failure(&location, &error.to_string());
-                return Ok(());
+    async fn add(&mut self, line: &Bytes, number: u64) -> Outcome {
+        let record = self.format.record(line, number)?;
+        let Some(producer) = self.sync else {
+            if self.feed.push(number, record) {
+                self.feed.send(&START).await?;
             }
-            Err(error) => return Err(failed(&error)),
+            return Ok(());
         };
-        if self.is_sync {
-            return delivery.await.map(drop).map_err(|error| failed(&error));
-        }
-        let bytes = line.len() as u64;
-        // The delivery counter runs until this sender is dropped, so the send cannot fail.
-        let _ = self
-            .accepted
-            .send(InFlight {
-                location,
-                bytes,
-                delivery,
-            })
-            .await;
-        Ok(())
+        let failed = |error: &dyn Display| Failure::failed(format!("line {number}: {error}"));
+        let delivery = producer
+            .send(record)
+            .await
+            .map_err(|error| failed(&error))?;
+        delivery.await.map(drop).map_err(|error| failed(&error))
     }
 }

@@ -392,7 +392,7 @@ impl Import<'_> {
                     batch.push(record);
                 }
             }
-            job.writer.send(batch).await?;
+            job.writer.send(&batch).await?;
             job.state.records = records.read;
             job.commit(self.session).await?;
             summary.counts.merge(counts);

@@ -22,8 +22,6 @@ use crate::{
 };
 
 const POLL_RECORDS_MAX: usize = 5000;
-/// Nobody waits for a single record, so batches can be large.
-const BATCH_BYTES: usize = 256 << 10;
 
 /// The options that select records.
 #[derive(Debug, Args)]
@@ -155,7 +153,6 @@ pub(super) async fn writer(
 ) -> Outcome<(Writer, Offsets)> {
     let mut config = ProducerConfig::new(client_config(connection)?);
     config.compression = compression.codec();
-    config.batch_bytes = BATCH_BYTES;
     config.block_max = connection.timeout;
     config.delivery_timeout = connection.timeout;
     let opened = Writer::open(config, &session.admin, place).await;

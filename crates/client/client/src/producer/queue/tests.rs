@@ -1,47 +1,50 @@
 //! Tests the partition queue against each produce outcome, without a network.
 
-use tokio::sync::{Semaphore, oneshot};
+use futures::FutureExt as _;
+use tokio::sync::Semaphore;
 
 use ottla_types::{ProducerEpoch, ProducerId};
 
 use super::*;
 use crate::{
     metadata::TopicPartition,
-    producer::{RecordMetadata, record::ProducerRecord},
+    producer::{Delivery, record::ProducerRecord},
 };
-
-type Waiter = oneshot::Receiver<Result<RecordMetadata, DeliveryError>>;
 
 const IDENTITY: Identity = Identity {
     id: ProducerId(7),
     epoch: ProducerEpoch::ZERO,
 };
 
+/// Returns a queue that merges no batches.
 fn queue() -> Queue {
+    queue_with(BatchLimit::new(1, 1))
+}
+
+fn queue_with(limit: BatchLimit) -> Queue {
     Queue::new(QueueRules {
         idempotent: true,
         in_flight_max: 5,
         linger: Duration::from_millis(5),
-        batch_bytes: 1000,
+        limit,
+        delivery_timeout: Duration::from_secs(10),
         retry_backoff: Duration::from_millis(20),
         retry_backoff_max: Duration::from_millis(100),
     })
 }
 
-/// Returns a batch of `records` records, and the last record's delivery receiver.
-fn batch(now: Instant, id: u64, records: usize) -> (Batch, Waiter) {
+/// Returns a batch of `records` records, and the last record's delivery.
+fn batch(now: Instant, id: u64, records: usize) -> (Batch, Delivery) {
     let deadline = now + Duration::from_secs(10);
     let mut batch = Batch::new(TopicPartition::new("t", 0), id, now, deadline);
     let permits = std::sync::Arc::new(Semaphore::new(10_000));
     let mut last = None;
     for _ in 0..records {
-        let (waiter, receiver) = oneshot::channel();
         let record = ProducerRecord::to("t").value("v");
         let permit = std::sync::Arc::clone(&permits)
             .try_acquire_many_owned(37)
             .unwrap();
-        batch.push(record, 0, waiter, permit);
-        last = Some(receiver);
+        last = Some(batch.push(&record, 0, permit, 0));
     }
     (batch, last.unwrap())
 }
@@ -68,11 +71,11 @@ fn out_of_order() -> Outcome {
 }
 
 /// Returns a queue with one acknowledged batch and `count` single-record batches waiting.
-fn after_first_ack(now: Instant, count: u64) -> (Queue, Vec<Waiter>) {
+fn after_first_ack(now: Instant, count: u64) -> (Queue, Vec<Delivery>) {
     let mut queue = queue();
     let (first, _) = batch(now, 1000, 1);
     queue.push(first);
-    let first = queue.take(Some(IDENTITY)).unwrap();
+    let first = queue.take(Some(IDENTITY), now).unwrap();
     queue.complete(first, written(0), now);
     let mut waiters = Vec::new();
     for id in 0..count {
@@ -86,7 +89,7 @@ fn after_first_ack(now: Instant, count: u64) -> (Queue, Vec<Waiter>) {
 fn take_all(queue: &mut Queue, now: Instant) -> Vec<Batch> {
     let mut taken = Vec::new();
     while queue.is_ready(now, true) {
-        taken.push(queue.take(Some(IDENTITY)).unwrap());
+        taken.push(queue.take(Some(IDENTITY), now).unwrap());
     }
     taken
 }
@@ -152,14 +155,17 @@ fn a_sequence_gap_that_no_batch_can_fill_bumps_the_producer_epoch() {
     queue.complete(sent.remove(0), Outcome::Failed(rejected.clone()), now);
     queue.complete(sent.remove(0), out_of_order(), now);
     queue.complete(sent.remove(0), out_of_order(), now);
-    assert_eq!(waiters[0].try_recv().unwrap(), Err(rejected));
+    assert_eq!((&mut waiters[0]).now_or_never().unwrap(), Err(rejected));
     let later = now + Duration::from_secs(1);
     // In a new producer epoch, only one batch is in flight until it is acknowledged.
     let mut sent = take_all(&mut queue, later);
     assert_eq!(sequences(&sent), [(1, 0)]);
     queue.complete(sent.remove(0), written(5), later);
     assert_eq!(sequences(&take_all(&mut queue, later)), [(1, 1)]);
-    assert_eq!(waiters[1].try_recv().unwrap().unwrap().offset, Some(5));
+    assert_eq!(
+        (&mut waiters[1]).now_or_never().unwrap().unwrap().offset,
+        Some(5)
+    );
 }
 
 #[test]
@@ -170,7 +176,7 @@ fn a_batch_of_unknown_outcome_keeps_its_sequence_after_an_earlier_one_expired() 
     sent[0].expire(true);
     queue.complete(sent.remove(0), retry(), now);
     queue.complete(sent.remove(0), retry(), now);
-    let Err(error) = waiters[0].try_recv().unwrap() else {
+    let Err(error) = (&mut waiters[0]).now_or_never().unwrap() else {
         panic!("delivered")
     };
     assert!(error.may_have_happened());
@@ -208,7 +214,10 @@ fn a_batch_that_is_too_large_is_split_and_keeps_its_send_order() {
     assert_eq!(sequences(&sent), [(0, 3), (0, 4), (0, 6)]);
     queue.complete(sent.remove(0), written(3), later);
     queue.complete(sent.remove(0), written(4), later);
-    assert_eq!(waiter.try_recv().unwrap().unwrap().offset, Some(5));
+    assert_eq!(
+        (&mut waiter).now_or_never().unwrap().unwrap().offset,
+        Some(5)
+    );
 }
 
 #[test]
@@ -217,10 +226,8 @@ fn unsent_batch_expires_as_definitely_not_written() {
     let mut queue = queue();
     let (waiting, mut waiter) = batch(now, 1, 1);
     queue.push(waiting);
-    let mut failed = Vec::new();
-    queue.expire(now + Duration::from_secs(10), &mut failed);
-    assert_eq!(failed, [1]);
-    let error = waiter.try_recv().unwrap().unwrap_err();
+    queue.expire(now + Duration::from_secs(10));
+    let error = (&mut waiter).now_or_never().unwrap().unwrap_err();
     assert!(!error.may_have_happened());
     assert!(queue.is_idle());
 }
@@ -284,12 +291,96 @@ fn after_unknown_producer_id_only_batches_that_cannot_be_in_the_log_are_resent()
         code: ErrorCode::UnknownProducerId,
     };
     let (mut queue, mut waiters) = after_first_ack(now, 2);
-    let first = queue.take(Some(IDENTITY)).unwrap();
+    let first = queue.take(Some(IDENTITY), now).unwrap();
     queue.complete(first, retry(), now);
     for sent in take_all(&mut queue, now) {
         queue.complete(sent, forgotten(), now);
     }
-    assert!(waiters[0].try_recv().unwrap().is_err());
+    assert!((&mut waiters[0]).now_or_never().unwrap().is_err());
     let resent = take_all(&mut queue, now + Duration::from_secs(1));
     assert_eq!(sequences(&resent), [(1, 0)]);
+}
+
+/// Returns a queue that has just sent 8 of 20 two-record batches as one, and their deliveries.
+fn after_merging(now: Instant) -> (Queue, Batch, Vec<Delivery>) {
+    let size = batch(now, 0, 2).0.size_bytes();
+    let mut queue = queue_with(BatchLimit::new(size, 100 * size));
+    let deliveries = (0..21).map(|id| {
+        let (batch, delivery) = batch(now, id, 2);
+        queue.push(batch);
+        delivery
+    });
+    let deliveries = Vec::from_iter(deliveries).split_off(1);
+    let first = queue.take(Some(IDENTITY), now).unwrap();
+    assert_eq!(first.record_count(), 2);
+    queue.complete(first, written(0), now);
+    let merged = queue.take(Some(IDENTITY), now).unwrap();
+    assert_eq!(merged.record_count(), 16);
+    (queue, merged, deliveries)
+}
+
+#[test]
+fn each_record_of_a_merged_batch_gets_its_own_offset() {
+    let now = Instant::now();
+    let (mut queue, merged, deliveries) = after_merging(now);
+    queue.complete(merged, written(100), now);
+    let results = deliveries
+        .into_iter()
+        .filter_map(|delivery| delivery.now_or_never());
+    let offsets = Vec::from_iter(results.map(|result| result.unwrap().offset.unwrap()));
+    assert_eq!(offsets, [101, 103, 105, 107, 109, 111, 113, 115]);
+    assert_eq!(take_all(&mut queue, now)[0].record_count(), 24);
+}
+
+#[test]
+fn a_refused_merged_batch_is_resent_in_its_parts_and_later_ones_are_smaller() {
+    let too_large = Outcome::TooLarge {
+        code: ErrorCode::MessageTooLarge,
+    };
+    let invalid = Outcome::Failed(rejected(ErrorCode::InvalidRecord, false));
+    for refusal in [too_large, invalid] {
+        let now = Instant::now();
+        let (mut queue, merged, _deliveries) = after_merging(now);
+        queue.complete(merged, refusal, now);
+        let mut counts = Vec::new();
+        let mut next_sequence = 2;
+        while let Some(sent) = queue.take(Some(IDENTITY), now) {
+            assert_eq!(sent.stamp, Some((IDENTITY, next_sequence)));
+            next_sequence = sent.sequence_after(next_sequence);
+            counts.push(sent.record_count());
+            queue.complete(sent, written(0), now);
+        }
+        assert_eq!(counts, [2, 2, 2, 2, 2, 2, 2, 2, 8, 8, 8]);
+        assert!(queue.window.is_empty());
+    }
+}
+
+#[test]
+fn a_merged_batch_that_may_be_in_the_log_stays_whole() {
+    let now = Instant::now();
+    let (mut queue, merged, mut deliveries) = after_merging(now);
+    queue.complete(merged, retry(), now);
+    let again = queue.take(Some(IDENTITY), now).unwrap();
+    assert_eq!(again.record_count(), 16);
+    let denied = rejected(ErrorCode::TopicAuthorizationFailed, false);
+    queue.complete(again, Outcome::Failed(denied), now);
+    let error = (&mut deliveries[7]).now_or_never().unwrap().unwrap_err();
+    assert!(error.may_have_happened());
+}
+
+#[test]
+fn a_backlog_expires_only_once_it_stops_draining() {
+    let start = Instant::now();
+    let (mut queue, mut deliveries) = after_first_ack(start, 5);
+    let mut now = start;
+    for _ in 0..4 {
+        let sent = queue.take(Some(IDENTITY), now).unwrap();
+        now += Duration::from_secs(9);
+        assert!(now < sent.deadline);
+        queue.expire(now);
+        queue.complete(sent, written(0), now);
+    }
+    assert!((&mut deliveries[4]).now_or_never().is_none());
+    queue.expire(now + Duration::from_secs(10));
+    assert!((&mut deliveries[4]).now_or_never().unwrap().is_err());
 }

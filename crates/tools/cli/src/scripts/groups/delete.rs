@@ -31,8 +31,9 @@ fn outcome<'a>(mut errors: impl Iterator<Item = &'a AdminError>) -> Result {
 pub(super) async fn groups(session: &Session, groups: &[String]) -> Result {
     let mut deleted = Vec::new();
     let mut failed = BTreeMap::new();
-    for group in groups {
-        match session.admin.delete_group(group).await {
+    let names = Vec::from_iter(groups.iter().map(String::as_str));
+    for (group, result) in session.admin.delete_groups(&names).await {
+        match result {
             Ok(()) => deleted.push(format!("'{group}'")),
             Err(error) => drop(failed.insert(group, error)),
         }

@@ -6,15 +6,14 @@ use std::{
 };
 
 use ottla_client::{
-    AdminError, BrokerError, ErrorCode, GroupDescription, GroupMember, GroupState, GroupType,
-    OffsetSpec, TopicPartition,
+    AdminError, BrokerError, CommittedOffset, ErrorCode, GroupDescription, GroupMember,
+    GroupResults, GroupState, GroupType, TopicPartition,
 };
 
 use super::lookup::{consumer_group, failure_text};
 use crate::{
-    group::describe::resolve,
+    group::lookup::{ByPartition, log_ends, topics_of},
     items::or_dash,
-    offset_range::known_offsets,
     scripts::{
         error::{Error, Exception, Result},
         java::{Column, say, table},
@@ -36,8 +35,9 @@ const GROWING: [&str; 7] = [
 
 pub(super) async fn run(options: &Options, session: &Session, names: &[String]) -> Result {
     let mut groups = Vec::new();
-    for name in names {
-        let Some(group) = consumer_group(session, name).await? else {
+    let names = Vec::from_iter(names.iter().map(String::as_str));
+    for (name, described) in session.admin.describe_groups(&names).await {
+        let Some(group) = consumer_group(&name, described)? else {
             // Exit with 0 like Kafka's tool, because users' scripts poll until a group exists.
             let code = ErrorCode::GroupIdNotFound;
             let message = Some(format!("Group {name} not found."));
@@ -47,7 +47,9 @@ pub(super) async fn run(options: &Options, session: &Session, names: &[String]) 
         groups.push((name, group));
     }
     let is_verbose = options.has("verbose");
-    for (name, group) in groups {
+    let shows_lag = !options.has("members") && !options.has("state");
+    let offsets = Offsets::of(session, if shows_lag { &groups } else { &[] }).await?;
+    for (name, group) in &groups {
         if is_verbose
             && (options.has("members") || options.has("state"))
             && group.kind != GroupType::Classic
@@ -68,11 +70,11 @@ pub(super) async fn run(options: &Options, session: &Session, names: &[String]) 
             _ => eprintln!("\nWarning: Consumer group '{name}' is rebalancing."),
         }
         if options.has("members") {
-            members(name, &group, is_verbose)?;
+            members(name, group, is_verbose)?;
         } else if options.has("state") {
-            state(session, name, &group, is_verbose).await?;
+            state(session, name, group, is_verbose).await?;
         } else {
-            lag(session, name, &group, is_verbose).await?;
+            lag(name, group, &offsets, is_verbose)?;
         }
     }
     Ok(())
@@ -95,8 +97,27 @@ fn print(columns: &[Column], hidden: &[&str], growing: &[&str], rows: Vec<Vec<St
     ))
 }
 
-async fn lag(session: &Session, name: &str, group: &GroupDescription, is_verbose: bool) -> Result {
-    let committed = session.admin.group_offsets(name, None).await?;
+/// The committed offsets of groups, and the ends of the partitions that they read.
+struct Offsets {
+    committed: GroupResults<ByPartition<CommittedOffset>>,
+    ends: ByPartition<i64>,
+}
+
+impl Offsets {
+    async fn of(session: &Session, groups: &[(String, GroupDescription)]) -> Result<Offsets> {
+        let names = Vec::from_iter(groups.iter().map(|(name, _)| name.as_str()));
+        let committed = session.admin.offsets_of_groups(&names).await;
+        let members = groups.iter().flat_map(|(_, group)| &group.members);
+        let assigned = members.flat_map(|member| &member.assignment);
+        let partitions = assigned.chain(committed.values().flatten().flat_map(BTreeMap::keys));
+        let metadata = topics_of(session, partitions.clone()).await?;
+        let ends = log_ends(session, &metadata, partitions).await;
+        Ok(Offsets { committed, ends })
+    }
+}
+
+fn lag(name: &str, group: &GroupDescription, offsets: &Offsets, is_verbose: bool) -> Result {
+    let committed = offsets.committed[name].as_ref().map_err(Clone::clone)?;
     let mut members = Vec::from_iter(&group.members);
     members.sort_by_key(|member| Reverse(member.assignment.len()));
     let mut owned: Vec<(&TopicPartition, Option<&GroupMember>)> = Vec::new();
@@ -117,11 +138,9 @@ async fn lag(session: &Session, name: &str, group: &GroupDescription, is_verbose
     if owned.is_empty() {
         return Ok(());
     }
-    let led = resolve(session, &mut partitions, false).await?;
-    let ends = known_offsets(session, &led, OffsetSpec::Latest).await;
     let rows = owned.into_iter().map(|(key, member)| {
         let committed = committed.get(key);
-        let end = ends.get(key);
+        let end = offsets.ends.get(key);
         let offset = committed.map(|committed| committed.offset);
         vec![
             name.to_owned(),

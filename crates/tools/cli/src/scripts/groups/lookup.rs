@@ -30,12 +30,12 @@ pub(super) async fn consumer_groups(session: &Session) -> Result<BTreeMap<String
     Ok(groups)
 }
 
-/// Describes a consumer group, or returns `None` if there is no group of that name.
-pub(super) async fn consumer_group(
-    session: &Session,
+/// Checks that a described group is a consumer group. `None` if there is no group of that name.
+pub(super) fn consumer_group(
     name: &str,
+    described: Result<GroupDescription, AdminError>,
 ) -> Result<Option<GroupDescription>> {
-    match session.admin.describe_group(name).await {
+    match described {
         Err(AdminError::Rejected(error)) if error.code == ErrorCode::GroupIdNotFound => Ok(None),
         Err(error) => Err(error.into()),
         Ok(group) if is_consumer(&group.protocol_type) => Ok(Some(group)),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::{
-    BrokerError, CommittedOffset, ErrorCode, GroupState, ResetTarget, TopicPartition,
+    BrokerError, CommittedOffset, ErrorCode, GroupState, PlannedReset, ResetTarget, TopicPartition,
 };
 
 use super::{
@@ -48,12 +48,11 @@ pub(super) async fn run(options: &Options, session: &Session, groups: &[String])
         eprintln!("WARN: No action will be performed as the --execute option is missing.");
     }
     // Plan every group first, so that a mistake in the command changes no offsets.
-    let mut planned = Vec::new();
+    let mut idle = Vec::new();
     let mut result = Ok(());
-    for group in groups {
-        let state = consumer_group(session, group)
-            .await?
-            .map(|group| group.state);
+    let names = Vec::from_iter(groups.iter().map(String::as_str));
+    for (group, described) in session.admin.describe_groups(&names).await {
+        let state = consumer_group(&group, described)?.map(|group| group.state);
         let refusal = match (
             &target,
             state.filter(|state| *state != GroupState::Empty && *state != GroupState::Dead),
@@ -63,11 +62,11 @@ pub(super) async fn run(options: &Options, session: &Session, groups: &[String])
                     "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
                 )
             }
-            (Target::File(plans), None) if !plans.contains_key(group) => {
+            (Target::File(plans), None) if !plans.contains_key(&group) => {
                 format!("No reset plan for group {group} found")
             }
             _ => {
-                planned.push((group, plan(options, session, group, &target).await?));
+                idle.push(group);
                 continue;
             }
         };
@@ -75,7 +74,10 @@ pub(super) async fn run(options: &Options, session: &Session, groups: &[String])
         result = Err(Error::Reported(Exit::Failed));
     }
     let mut rows = Vec::new();
-    for (group, offsets) in planned {
+    for (group, offsets) in idle
+        .iter()
+        .zip(plan(options, session, &idle, &target).await?)
+    {
         if options.has("execute")
             && let Err(error) = commit(session, group, &offsets).await
         {
@@ -164,36 +166,46 @@ fn target(options: &Options) -> Result<Target> {
     }))
 }
 
-/// Returns a group's new offsets.
+/// Returns the new offsets of each group.
 async fn plan(
     options: &Options,
     session: &Session,
-    group: &str,
+    groups: &[String],
     target: &Target,
-) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
+) -> Result<Vec<BTreeMap<TopicPartition, CommittedOffset>>> {
+    if groups.is_empty() {
+        return Ok(Vec::new());
+    }
     let (current, reset) = match target {
         // Treat the file's offsets as the current offsets, which `Current` clamps to the log's
         // range.
         Target::File(plans) => {
-            let offsets = plans.get(group).cloned().unwrap_or_default();
-            existing(session, &slices_of(&offsets)).await?;
+            let offsets = Vec::from_iter(groups.iter().map(|group| plans[group].clone()));
+            existing(session, &Vec::from_iter(offsets.iter().flat_map(slices_of))).await?;
             (offsets, ResetTarget::Current)
         }
-        Target::Selected(reset) => (selected(options, session, group).await?, *reset),
+        Target::Selected(reset) => (selected(options, session, groups).await?, *reset),
     };
+    let current = Vec::from_iter(&current);
+    let plans = session.admin.plan_resets(&current, reset).await;
+    let plans = plans.map_err(|(_, error)| error)?.into_iter();
+    plans.map(|plan| new_offsets(plan, target)).collect()
+}
+
+/// Returns the offsets to commit for one group, and prints the plan's warnings.
+fn new_offsets(
+    plan: Vec<PlannedReset>,
+    target: &Target,
+) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
     let keeps_current = matches!(target, Target::Selected(ResetTarget::Current));
+    let is_time = matches!(target, Target::Selected(ResetTarget::Time(_)));
     let mut offsets = BTreeMap::new();
-    for planned in session
-        .admin
-        .plan_reset(&current, reset)
-        .await
-        .map_err(|(_, error)| error)?
-    {
+    for planned in plan {
         let TopicPartition { topic, partition } = &planned.partition;
         let offset = match (planned.current.filter(|_| keeps_current), planned.outcome) {
             // `--to-current` keeps the committed offset even if it is out of range.
             (Some(offset), _) | (None, Ok((offset, None))) => offset,
-            (None, Ok((offset, Some(_)))) if matches!(reset, ResetTarget::Time(_)) => {
+            (None, Ok((offset, Some(_)))) if is_time => {
                 say(&format!(
                     "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest known offset."
                 ))?;
@@ -212,19 +224,26 @@ async fn plan(
     Ok(offsets)
 }
 
-/// Returns the selected partitions with their committed offsets.
-async fn selected(options: &Options, session: &Session, group: &str) -> Result<Offsets> {
-    let committed = session.admin.group_offsets(group, None).await?;
-    let partitions = if options.has("all-topics") {
-        committed.keys().cloned().collect()
-    } else {
-        existing(session, &slices(options)?).await?
-    };
-    let offset = |key: &TopicPartition| committed.get(key).map(|committed| committed.offset);
-    Ok(partitions
-        .into_iter()
-        .map(|key| (key.clone(), offset(&key)))
-        .collect())
+/// Returns each group's selected partitions with their committed offsets.
+async fn selected(options: &Options, session: &Session, groups: &[String]) -> Result<Vec<Offsets>> {
+    let names = Vec::from_iter(groups.iter().map(String::as_str));
+    let all = session.admin.offsets_of_groups(&names).await;
+    let mut named = None;
+    if !options.has("all-topics") {
+        named = Some(existing(session, &slices(options)?).await?);
+    }
+    let selected = groups.iter().map(|group| {
+        let committed = all[group].as_ref().map_err(Clone::clone)?;
+        let partitions = named
+            .clone()
+            .unwrap_or_else(|| committed.keys().cloned().collect());
+        let offset = |key: &TopicPartition| committed.get(key).map(|committed| committed.offset);
+        Ok(partitions
+            .iter()
+            .map(|key| (key.clone(), offset(key)))
+            .collect())
+    });
+    selected.collect()
 }
 
 /// Checks that the selected topics and partitions exist, and returns the partitions.

@@ -78,8 +78,8 @@ impl LineFormat {
         })
     }
 
-    pub(super) fn record(&self, line: &[u8], number: u64) -> Outcome<ProducerRecord> {
-        let mut rest = line;
+    pub(super) fn record(&self, line: &Bytes, number: u64) -> Outcome<ProducerRecord> {
+        let mut rest = &line[..];
         let mut take = |separator: &Option<String>, name: &str| {
             let Some(separator) = separator else {
                 return Ok(None);
@@ -87,7 +87,7 @@ impl LineFormat {
             match split_once(rest, separator) {
                 Some((part, after)) => {
                     rest = after;
-                    Ok(self.nullable(part))
+                    Ok(self.nullable(line, part))
                 }
                 None if self.ignores_errors => Ok(None),
                 None => {
@@ -101,23 +101,23 @@ impl LineFormat {
         let headers = take(&self.headers_delimiter, "headers delimiter")?;
         let mut record = ProducerRecord::to(Arc::clone(&self.topic));
         record.key = take(&self.key_separator, "key separator")?;
-        record.value = self.nullable(rest);
+        record.value = self.nullable(line, rest);
         if let Some(headers) = headers {
             record.headers = self.headers(&headers, number)?;
         }
         Ok(record)
     }
 
-    fn headers(&self, text: &[u8], number: u64) -> Outcome<Vec<(String, Option<Bytes>)>> {
+    fn headers(&self, text: &Bytes, number: u64) -> Outcome<Vec<(String, Option<Bytes>)>> {
         let mut pairs = Vec::from_iter(self.headers_separator.split(text));
         while !text.is_empty() && pairs.pop_if(|pair| pair.is_empty()).is_some() {}
         let name = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let headers = pairs.into_iter().map(|pair| {
             match split_once(pair, &self.headers_key_separator) {
-                Some((key, _)) if self.nullable(key).is_none() => Err(Failure::failed(format!(
+                Some((key, _)) if self.nullable(text, key).is_none() => Err(Failure::failed(format!(
                     "A header key on line number {number} is the null marker, but cannot be null"
                 ))),
-                Some((key, value)) => Ok((name(key), self.nullable(value))),
+                Some((key, value)) => Ok((name(key), self.nullable(text, value))),
                 None if self.ignores_errors => Ok((name(pair), None)),
                 None => Err(Failure::failed(format!(
                     "No header key separator found in pair '{}' on line number {number}",
@@ -128,18 +128,16 @@ impl LineFormat {
         headers.collect()
     }
 
-    fn nullable(&self, part: &[u8]) -> Option<Bytes> {
+    fn nullable(&self, whole: &Bytes, part: &[u8]) -> Option<Bytes> {
         let is_null = self
             .null_marker
             .as_ref()
             .is_some_and(|marker| marker.as_bytes() == part);
-        (!is_null).then(|| Bytes::copy_from_slice(part))
+        (!is_null).then(|| whole.slice_ref(part))
     }
 }
 
 fn split_once<'a>(text: &'a [u8], separator: &str) -> Option<(&'a [u8], &'a [u8])> {
-    (0..=text.len()).find_map(|at| {
-        let (before, rest) = text.split_at(at);
-        Some((before, rest.strip_prefix(separator.as_bytes())?))
-    })
+    let at = memchr::memmem::find(text, separator.as_bytes())?;
+    Some((&text[..at], &text[at + separator.len()..]))
 }
