@@ -9,6 +9,7 @@ from bench.workloads import (
     acks_one,
     balancer,
     churn,
+    commands,
     compaction,
     console,
     console_search,
@@ -54,6 +55,7 @@ _volume = partial(
 )
 _link = partial(_rented, systems=("kafka", "kafka-tuned", "ottla"))
 _LINK_SETUPS = {milliseconds: partial(rented.setup_links, milliseconds) for milliseconds in (2, 30)}
+_COMMAND_SETUPS = {"commands": partial(commands.setup, 0), "commands-20ms": partial(commands.setup, 20)}
 _figure = partial(Workload, rounds=10)
 
 WORKLOADS = (
@@ -79,6 +81,10 @@ WORKLOADS = (
     *(
         _link(f"link/{name}-{milliseconds}ms", partial(rented.over_link, replicas), setup)
         for milliseconds, setup in _LINK_SETUPS.items() for name, replicas in (("producer", 1), ("replicas", 3))
+    ),
+    *(
+        Workload(f"{name}/{measure.__name__}", measure, setup, shares_cluster=True, needs_namespaces=name != "commands")
+        for name, setup in _COMMAND_SETUPS.items() for measure in (commands.records, commands.schemas, commands.groups)
     ),
     _rented("zones", rented.zones, rented.setup_zones, _DEFAULTS),
 

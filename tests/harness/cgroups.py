@@ -11,15 +11,19 @@ from harness.scenario import Skipped
 _ROOT = Path("/sys/fs/cgroup")
 
 
-def disk_limit(cluster: LocalCluster, node: int, mib_per_s: int) -> AbstractContextManager[None]:
-    """Limits the node's reads, and separately the writes of its syncs."""
-    number = cluster.data_dir(node).stat().st_dev
+def disk_limit(
+    cluster: LocalCluster, node: int, mib_per_s: int, writes_per_s: int = 0
+) -> AbstractContextManager[None]:
+    """Limits the node's reads, and separately the writes of its syncs. A limit of 0 is none."""
+    number = cluster.log_dirs(node)[0].stat().st_dev
     device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
     if not device.exists():
         raise Skipped("the data directory is not on a block device")
     disk = device.parent if (device / "partition").exists() else device
-    limit = f"{(disk / 'dev').read_text().strip()} {mib_per_s << 20}"
-    return _limited(cluster, node, "blkio", {"throttle.read_bps_device": limit, "throttle.write_bps_device": limit})
+    name = (disk / "dev").read_text().strip()
+    limits = {"read_bps": mib_per_s << 20, "write_bps": mib_per_s << 20, "write_iops": writes_per_s}
+    values = {f"throttle.{kind}_device": f"{name} {limit}" for kind, limit in limits.items()}
+    return _limited(cluster, node, "blkio", values)
 
 
 def cpu_limit(cluster: LocalCluster, node: int, cores: float) -> AbstractContextManager[None]:

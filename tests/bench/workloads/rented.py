@@ -42,8 +42,8 @@ def _requests(connections: int, options: str, records: int, partitions: int = 1)
 
 #: 15 KB is about what Java's producer sends in a batch by default.
 LOADS = {
-    "16k": Load(12, _requests(12, "--in-flight 5", 15), (0.46, 0.8)),
-    "16k-wide": Load(300, _requests(6, "--in-flight 5", 15, 20), (0.46, 0.8)),
+    "16k": Load(12, _requests(12, "--in-flight 5", 15), (0.7, 0.8)),
+    "16k-wide": Load(300, _requests(6, "--in-flight 5", 15, 20), (0.55, 0.8)),
     "keyed": Load(300, _requests(6, "--in-flight 5", 1, 100), (0.46, 0.8)),
     "16k-deep": Load(72, _requests(12, "--in-flight 5", 15, 24)),
     "1m": Load(12, _requests(12, "--in-flight 2", 900)),

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import http, topics
+from harness import cgroups, http, topics
 from harness.acks import UNKNOWN_OFFSET
 from harness.console import Console
 from harness.disks import SmallDisk
@@ -34,6 +34,7 @@ PARTITIONS = 2
 #: XFS needs 300 MiB.
 DISK_MIB = 400
 DAMAGED = "ottla_broker_damaged_replicas_found_total"
+IN_PLACE = "ottla_journal_in_place_bytes_total"
 TOPICS = {
     "kept": {"segment.ms": "300"},
     "expiring": {"segment.ms": "100", "retention.bytes": "5000", "file.delete.delay.ms": "0"},
@@ -89,14 +90,51 @@ def test_power_losses_lose_no_acknowledged_record_and_need_no_manual_repair(
         stack.close()
         assert not any(load.acks.errors for load in loads.values())
         for topic in ("kept", "compacted"):
-            records = LogReader(cluster.bootstrap, topic)
-            stored = sorted((number_of(record), (record.partition, record.offset)) for record in records)
-            places = loads[topic].acks.places()
-            assert [number for number, _ in stored] == sorted(places)
-            for number, (partition, offset) in stored:
-                # librdkafka reports no offset if it infers the delivery from the success of a later batch.
-                assert places[number] in ((partition, offset), (partition, UNKNOWN_OFFSET))
+            _check_stored(cluster, loads[topic])
         console.step(f"{file_system}, {nodes} nodes: {cuts} cuts, {loads['kept'].acks.acked:,} records kept")
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("cuts", [3, pytest.param(30, marks=pytest.mark.long)])
+def test_power_losses_of_a_saturated_volume_lose_no_acknowledged_record(
+    binary: Path, workspace: Path, console: Console, file_system: str, cuts: int
+) -> None:
+    """Each cut comes while the node syncs its largest backlogs in place, and journals those of a quiet topic."""
+    disk = SmallDisk(workspace, "disk", 4 * DISK_MIB, file_system)
+    client = {"reconnect.backoff.max.ms": 100, "log_level": 0, "batch.size": 16384, "queue.buffering.max.kbytes": 2048}
+    with OttlaProcesses(binary, brokers=1, extra={"log.dirs": str(disk.path / "logs")}) as cluster:
+        address = cluster.nodes[1].http
+        for topic in ("busy", "quiet"):
+            topics.create(cluster.bootstrap, topic, 8, {"segment.bytes": str(4 << 20)}, replicas=1)
+        with (
+            SteadyLoad(cluster.bootstrap, "busy", 8, 600, size=15_000, client=client) as busy,
+            SteadyLoad(cluster.bootstrap, "quiet", 8, 100, client=client) as quiet,
+        ):
+            for _ in range(cuts):
+                with cgroups.disk_limit(cluster, 1, 4):
+                    until("rounds", 120, lambda: http.metric(address, IN_PLACE))
+                    time.sleep(random.uniform(0, 1))
+                    cluster.kill(1)
+                with busy.idle(), quiet.idle():
+                    disk.lose_unwritten()
+                    (disk.path / "logs/ottla-boot").unlink()
+                    cluster.start()
+                    until("no damaged replicas", 30, lambda: http.metric(address, DAMAGED) == 0)
+        for load in (busy, quiet):
+            assert not load.acks.errors
+            _check_stored(cluster, load)
+        console.step(f"{file_system}: {cuts} cuts, {busy.acks.acked + quiet.acks.acked:,} records kept")
+
+
+def _check_stored(cluster: OttlaProcesses, load: SteadyLoad) -> None:
+    """Checks that the topic has each acknowledged record once, where its producer was told."""
+    records = LogReader(cluster.bootstrap, load.topic)
+    stored = sorted((number_of(record), (record.partition, record.offset)) for record in records)
+    places = load.acks.places()
+    assert [number for number, _ in stored] == sorted(places)
+    for number, (partition, offset) in stored:
+        # librdkafka reports no offset if it infers the delivery from the success of a later batch.
+        assert places[number] in ((partition, offset), (partition, UNKNOWN_OFFSET))
 
 
 def test_a_power_loss_on_a_real_file_system_has_only_effects_that_the_simulator_models(

@@ -71,6 +71,7 @@ MUTANTS = (
     Mutant("CommittedRecordsTruncated", "a follower truncates committed records that a cleanly elected leader lacks"),
     Mutant("MarkerBeforeDecision", "a transaction's markers are sent before its decision is durable"),
     Mutant("JournalNotSynced", "a flush completes although the journal was not synced"),
+    Mutant("InPlaceNotSynced", "a round leaves a backlog out of the journal, and does not sync its segment either"),
     Mutant("JournalReusedEarly", "a journal file is reused although its segments were not synced"),
     Mutant("TruncatedBatchesReplayed", "a truncation leaves the journal entries of the removed batches valid"),
     Mutant("TailNotCompared", "after an outage, followers truncate without comparing logs or keeping a copy"),

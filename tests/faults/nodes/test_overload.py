@@ -5,6 +5,7 @@
 """
 
 import os
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -15,7 +16,9 @@ from faults.nodes.cases import World
 from faults.nodes.verify import under_load
 from harness import cgroups, demotions, topics
 from harness.cli import Cli
+from harness.disks import SmallDisk
 from harness.flow import slowest
+from harness.load import SteadyLoad
 from harness.local import LocalCluster
 from harness.waiting import until
 
@@ -84,6 +87,28 @@ def test_the_quorum_works_while_all_disks_are_saturated(world: World) -> None:
                     "no contact with the controller quorum" not in cluster.logs(), "slow-nodes-demoted", "it was lost"
                 )
             running.result()
+
+
+def test_the_quorum_works_while_fast_journals_fill_slow_data_volumes(world: World) -> None:
+    """The controllers share the data volumes, so their syncs wait behind those that free the journals."""
+    data = {node: SmallDisk(world.directory, f"data-{node}", 600, "ext4").path / "logs" for node in (1, 2, 3)}
+    only = {
+        node: {
+            "log.dirs": str(path), "metadata.log.dir": str(path),
+            "ottla.journal.dir": str(world.directory / f"journal-{node}"),
+        }
+        for node, path in data.items()
+    }
+    with world.cluster(only=only) as cluster, ExitStack() as stack:
+        topics.create(cluster.bootstrap, "busy", 200)
+        stack.enter_context(SteadyLoad(cluster.bootstrap, "busy", 200, 2000, 2000, {"linger.ms": 5}))
+        for node in cluster.node_ids:
+            stack.enter_context(cgroups.disk_limit(cluster, node, 2, writes_per_s=100))
+        _wait_saturated(world, cluster)
+        deadline = time.monotonic() + 2 * _SECONDS
+        while time.monotonic() < deadline:
+            assert "quorum is unavailable" not in cluster.cli.attempt("cluster health").out
+        cluster.cli.run("topic create under-load")
 
 
 def test_a_broker_that_catches_up_is_not_demoted(world: World) -> None:

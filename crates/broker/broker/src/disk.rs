@@ -13,6 +13,7 @@ pub(crate) mod journal;
 mod log_starts;
 mod overlap;
 mod reserves;
+mod rounds;
 mod scheduler;
 mod trash;
 
@@ -78,6 +79,8 @@ pub(crate) struct Disk {
     pub(crate) flushes: Arc<Flushes>,
     /// The durations of [`LogDir::probe`].
     pub(crate) gauge: Mutex<Gauge>,
+    /// A moving sum of those durations in milliseconds, for the logs and for the journal volume.
+    probed_ms: Mutex<[u64; 2]>,
     pub(crate) load: Mutex<DiskLoad>,
     /// The recent rate of the journal's writes.
     pub(crate) journal_bytes_per_s: AtomicU64,
@@ -126,6 +129,7 @@ impl Disk {
             space: Space::default(),
             flushes: Arc::new(Flushes::new(flush_slots.max(1))),
             gauge: Mutex::new(Gauge::new(PROBE_INTERVAL_MS)),
+            probed_ms: Mutex::default(),
             load: Mutex::default(),
             journal_bytes_per_s: AtomicU64::new(0),
             trash: Arc::default(),
@@ -149,6 +153,24 @@ impl Disk {
                 format!("{path} or its journal volume {}", volume.display())
             }
             Some(_) | None => path.to_string(),
+        }
+    }
+
+    /// Records how long a probe took on the volume of the logs, and on the journal volume.
+    pub(crate) fn on_probed(&self, ms: [u64; 2]) {
+        for (sum, ms) in self.probed_ms.lock().iter_mut().zip(ms) {
+            *sum = *sum * 3 / 4 + ms;
+        }
+    }
+
+    /// Names the directory whose volume is the slower one.
+    pub(crate) fn slowest_volume(&self) -> String {
+        let [logs_ms, journal_ms] = *self.probed_ms.lock();
+        match self.log_dir.journal_volume_path().and_then(Path::parent) {
+            Some(volume) if journal_ms > logs_ms => {
+                format!("the journal volume {}", volume.display())
+            }
+            Some(_) | None => self.log_dir.path().display().to_string(),
         }
     }
 
@@ -224,6 +246,7 @@ impl Disk {
         sum.journal.writes += journal.writes;
         sum.journal.written_bytes += journal.written_bytes;
         sum.journal.overflows += journal.overflows;
+        sum.journal.in_place_bytes += journal.in_place_bytes;
     }
 }
 

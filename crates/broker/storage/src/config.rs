@@ -107,6 +107,9 @@ pub struct JournalConfig {
     /// Pending appends of more bytes than this bypass the journal and sync their segment, so that
     /// they are not written twice.
     pub entry_bytes_max: usize,
+    /// On a saturated volume, a log that has this many bytes in a round syncs its segment instead.
+    /// It is about what a cloud volume can write in the time of one operation.
+    pub in_place_bytes_min: usize,
     /// A segment's writeback is started each time it gains this many journaled bytes. Journal syncs
     /// wait behind the writeback, so small amounts keep their latency low.
     pub writeback_bytes: usize,
@@ -121,6 +124,7 @@ impl JournalConfig {
             file_bytes: FILE_BYTES,
             files_max: bytes / FILE_BYTES,
             entry_bytes_max: 128 << 10,
+            in_place_bytes_min: 40 << 10,
             writeback_bytes: 256 << 10,
             retention_ms: 60_000,
         }

@@ -11,6 +11,7 @@
 //! * The first needed block advances only past blocks whose segments are synced.
 //! * Before journaled batches are removed from a log, [`Journal::invalidate`] syncs the log's
 //!   segments and durably cancels its entries.
+//! * Whatever lies between two entries of a log is synced in its segments (`in_place.rs`).
 //! * If the journal is full, a log fsyncs its segment instead of waiting for space.
 //! * A running node loses nothing with its journal volume: it syncs the segments, and starts a new
 //!   journal in the log directory.
@@ -20,6 +21,7 @@ mod buffer;
 mod control;
 mod descriptors;
 mod entry;
+mod in_place;
 mod kept;
 mod maintenance;
 mod previous;
@@ -28,6 +30,7 @@ mod replay;
 mod volume;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeBounds;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -49,6 +52,7 @@ use control::{ControlFile, FileName, Location};
 pub(crate) use control::{has_control_file, is_control_with_files};
 use descriptors::{Descriptors, Lent};
 pub(crate) use entry::{JournalEntry, JournalTicket, JournaledSegment};
+pub use maintenance::Step as JournalStep;
 pub(crate) use previous::{FileContents, read_file};
 pub(crate) use recovery::Replayed;
 pub(crate) use replay::write_to_segments;
@@ -67,6 +71,8 @@ pub struct JournalStats {
     pub written_bytes: u64,
     /// How often the journal had no space for a block, so that logs synced their segments instead.
     pub overflows: u64,
+    /// Bytes that rounds have synced in their segments instead.
+    pub in_place_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -136,6 +142,10 @@ struct State {
     /// When maintenance last checked that the journal's files exist.
     checked_at: MonotonicMs,
     needs_maintenance: bool,
+    /// Whether the last sync was a round.
+    is_saturated: bool,
+    /// How many writebacks have been started since the last one that was waited for.
+    unawaited_writebacks: usize,
     stats: JournalStats,
 }
 
@@ -180,8 +190,10 @@ struct DirtySegment {
     last_block: u64,
     /// The offset after the segment's last journaled batch.
     end_offset: Offset,
-    /// Bytes journaled since the segment's writeback was last started, at first with a [`head_start`].
+    /// Bytes journaled since the segment's writeback was last started.
     bytes: usize,
+    /// Brings the first writeback forward by a [`head_start`].
+    head_start: usize,
 }
 
 /// The blocks for a list of entries.
@@ -271,6 +283,11 @@ impl Journal {
         volume.filter(|volume| !volume.share.dir.failed())
     }
 
+    /// Returns whether the journal's writes compete with those of the segments.
+    pub(crate) fn shares_volume(&self) -> bool {
+        self.working_volume().is_none()
+    }
+
     pub(crate) fn volume_path(&self) -> Option<&Path> {
         Some(&self.volume.as_ref()?.share.dir.path)
     }
@@ -325,6 +342,7 @@ impl Journal {
     /// space. A log's entries must be reserved in the order of their offsets. Does not access the disk.
     pub(crate) fn reserve(&self, entries: &[&JournalEntry], now: MonotonicMs) -> Reserved {
         let mut state = self.state.lock();
+        state.is_saturated = false;
         // Tickets are checked under the lock, so that no entry follows the invalidation of its log.
         let valid = (0..entries.len()).filter(|at| entries[*at].ticket.is_valid());
         let mut accepted = Vec::from_iter(valid);
@@ -397,6 +415,13 @@ impl Journal {
         if let Some(log) = self.state.lock().logs.get_mut(&id) {
             log.dirty.retain(|dirty| dirty.end_offset > offset);
         }
+    }
+
+    /// Returns the journaled bytes of a log, or of all, whose writes to their segments have not begun.
+    pub(crate) fn unwritten_bytes(&self, logs: impl RangeBounds<PartitionId>) -> usize {
+        let state = self.state.lock();
+        let dirty = state.logs.range(logs).flat_map(|(_, log)| &log.dirty);
+        dirty.map(|dirty| dirty.bytes).sum()
     }
 
     /// Writes `entries`, from the first on, to their reserved `blocks`, and syncs them.
@@ -532,17 +557,18 @@ impl JournaledLog {
             dirty.last_block = block;
             dirty.end_offset = entry.end_offset;
             dirty.bytes += entry.bytes;
-            return dirty.bytes;
+            return dirty.bytes + dirty.head_start;
         }
-        let bytes = entry.bytes + head_start(entry.ticket.id, config.writeback_bytes);
+        let head_start = head_start(entry.ticket.id, config.writeback_bytes);
         self.dirty.push(DirtySegment {
             segment: Arc::clone(&entry.segment),
             first_block: block,
             last_block: block,
             end_offset: entry.end_offset,
-            bytes,
+            bytes: entry.bytes,
+            head_start,
         });
-        bytes
+        entry.bytes + head_start
     }
 
     fn segments(&self) -> Vec<Arc<JournaledSegment>> {

@@ -62,7 +62,7 @@ pub use error::{
 };
 pub use files::nonblocking::without_waiting;
 pub use files::{Access, DiskSpace, Entry, File, Files, IoCounts, Lock, OsFiles, RemovedFile};
-pub use journal::{JournalStats, JournalVolume, JournalVolumeProblem};
+pub use journal::{JournalStats, JournalStep, JournalVolume, JournalVolumeProblem};
 pub use log::{
     Appended, DeletedSegment, FlushDone, FlushJob, JournalSyncDone, JournalSyncRequest, Log,
     OldPages, Recovery, Retention,

@@ -61,6 +61,7 @@ mod view;
 
 pub use append::Appended;
 pub use flush::{FlushDone, FlushJob};
+pub(crate) use journal_sync::Route;
 pub use journal_sync::{JournalSyncDone, JournalSyncRequest};
 pub use open::Recovery;
 pub(crate) use open::{OpenLog, Origin};

@@ -205,16 +205,19 @@ impl LogDir {
         Ok((dir, opened))
     }
 
-    /// Tests the disk, and then its journal volume, by writing and syncing one page of an unlinked
+    /// Tests the disk by writing and syncing one page of an unlinked
     /// file. The caller measures how long that takes.
     ///
     /// # Errors
     /// Fails if the disk is full, or has failed, which takes the directory offline (guarantee
     /// `disk-failure-isolation`).
     pub fn probe(&self) -> Result<(), crate::DiskError> {
-        let result = self.probe.run(&self.state);
+        self.probe.run(&self.state)
+    }
+
+    /// Like [`LogDir::probe`] for the journal volume, if there is one. An I/O error makes it fail.
+    pub fn probe_journal_volume(&self) {
         self.journal.probe_volume();
-        result
     }
 
     /// Tests whether a new log could be created, by creating and removing as many files as a log

@@ -12,6 +12,7 @@ mod faults;
 mod file_cache;
 mod flush;
 mod forgotten;
+mod in_place;
 mod journal;
 mod journal_damage;
 mod journal_volume;

@@ -34,12 +34,12 @@ pub struct Saturation {
 }
 
 impl Probes {
-    /// Returns the resources that are both slow and in heavy use. `remedy` says what would relieve
-    /// the disk with a directory id.
+    /// Returns the resources that are both slow and in heavy use. For the disk with a directory
+    /// id, `explain` names the slow volume, and says what would relieve it.
     pub fn saturations(
         &self,
         settings: DetectorSettings,
-        remedy: impl Fn(Uuid) -> String,
+        explain: impl Fn(Uuid) -> (String, String),
     ) -> Vec<Saturation> {
         let mut found = Vec::new();
         let mut add = |resource, evidence| found.push(Saturation { resource, evidence });
@@ -49,12 +49,11 @@ impl Probes {
             let is_busy = disk.load.exceeds(DiskLoad::default())
                 || disk.load.queued_service_ms(sync_ms).is_some();
             if sync_ms >= settings.disks.floor_ms && is_busy {
+                let (volume, remedy) = explain(disk.directory_id);
                 let evidence = format!(
-                    "a sync of {} takes {sync_ms} ms, at {} MiB/s and {} operations/s; {}",
-                    disk.path,
+                    "a sync of {volume} takes {sync_ms} ms, at {} MiB/s and {} operations/s; {remedy}",
                     disk.load.bytes.per_s >> 20,
                     disk.load.operations.per_s,
-                    remedy(disk.directory_id)
                 );
                 add(SaturatedResource::Disk, evidence);
             }

@@ -73,6 +73,8 @@ pub enum Mutant {
     MarkerBeforeDecision,
     /// A flush completes although the journal was not synced.
     JournalNotSynced,
+    /// A round leaves a backlog out of the journal, and does not sync its segment either.
+    InPlaceNotSynced,
     /// A journal file is reused although its segments were not synced.
     JournalReusedEarly,
     /// A truncation leaves the journal entries of the removed batches valid.

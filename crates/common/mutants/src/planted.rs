@@ -47,6 +47,7 @@ impl Mutant {
         Mutant::CommittedRecordsTruncated,
         Mutant::MarkerBeforeDecision,
         Mutant::JournalNotSynced,
+        Mutant::InPlaceNotSynced,
         Mutant::JournalReusedEarly,
         Mutant::TruncatedBatchesReplayed,
         Mutant::TailNotCompared,

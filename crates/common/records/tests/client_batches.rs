@@ -51,6 +51,21 @@ fn with(mut batch: BytesMut, at: usize, bytes: &[u8]) -> BytesMut {
 }
 
 #[test]
+fn copied_records_give_the_batch_that_pushing_them_does() {
+    // Another base timestamp and position change the length of each record's deltas.
+    let mut copied = BatchBuilder::new(NOW - 1_000_000);
+    let mut pushed = BatchBuilder::new(NOW - 1_000_000);
+    for _ in 0..30 {
+        assert!(copied.copy_from(&builder(Codec::None), 3..8));
+        for n in 3..8u8 {
+            let headers = [("h", None)];
+            pushed.push(NOW + i64::from(n), Some(&[n]), Some(&[n; 20]), &headers);
+        }
+    }
+    assert_eq!(copied.build(), pushed.build());
+}
+
+#[test]
 fn format_violations_are_rejected_as_invalid() {
     let good = || builder(Codec::None).build();
     let invalid = |batch: BytesMut| match validate_client_batch(&batch, &rules()) {

@@ -176,6 +176,7 @@ const EXPECTED: &[Expected] = &[
     caught(Mutant::CommittedRecordsTruncated, &["safe-truncation"]).with(&["restore-snapshot"]),
     caught(Mutant::MarkerBeforeDecision, &["atomic-transactions"]).with(&["transactions"]),
     caught(Mutant::JournalNotSynced, &["crash-recovery"]),
+    caught(Mutant::InPlaceNotSynced, &["crash-recovery"]).with(&["power-cut"]),
     caught(Mutant::JournalReusedEarly, &["crash-recovery"]),
     caught(Mutant::CommitsCountOutOfOrder, &["crash-recovery"]).with(&["power-cut"]),
     caught(Mutant::RolledSegmentNotReplayed, &["crash-recovery"]).with(&["power-cut-after-roll"]),

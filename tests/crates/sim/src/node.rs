@@ -434,6 +434,7 @@ fn config(id: BrokerId, disks: &[Disk], params: &Params) -> BrokerConfig {
         file_bytes: 64 << 10,
         files_max: 6,
         entry_bytes_max: 6_000,
+        in_place_bytes_min: 300,
         writeback_bytes: 10_000,
         retention_ms: 8_000,
     };

@@ -13,13 +13,15 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 use tracing::warn;
 
-use ottla_storage::{JournalSyncRequest, JournalWrite, LogDir};
+use ottla_partition::Window;
+use ottla_storage::{JournalStep, JournalSyncRequest, JournalWrite, LogDir};
 use ottla_types::{MonotonicMs, PartitionId};
 
 use crate::{
     disk::{
         Class, Disk,
         overlap::{Overlap, SYNCS_MAX},
+        rounds::{Ended, Rounds},
     },
     mailbox::{Input, Mailbox},
     runtime::clock::Clock,
@@ -27,6 +29,10 @@ use crate::{
 
 /// Maximum delay between two runs of the journal's maintenance.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// The bounds of how many segments maintenance syncs at once. Each sync waits in the disk's queue, so
+/// one after another they could not keep up.
+const BACKGROUND_SYNCS_MIN: usize = 1;
+const BACKGROUND_SYNCS_MAX: usize = 64;
 /// How long a sync waits at most for the shards that are still appending.
 const GROUP_DELAY_MS_MAX: u64 = 2;
 
@@ -43,7 +49,10 @@ struct State {
     shards: Vec<ShardRequests>,
     /// When the oldest request in `shards` arrived, or `None` if there is no request.
     queued_since: Option<MonotonicMs>,
+    /// The size of the appends in `shards`.
+    queued_bytes: u64,
     syncs: Overlap,
+    rounds: Rounds,
     /// The time by which a thread that was woken, or has set a timer, will look at the requests.
     attended_at: Option<MonotonicMs>,
     is_closed: bool,
@@ -60,6 +69,8 @@ pub(crate) struct JournalSync {
     write: JournalWrite<PartitionId>,
     /// The shards that the requests of `write` came from, with the number of each one's requests.
     shards: Vec<(Arc<Mailbox>, usize)>,
+    /// The size of the appends.
+    bytes: u64,
     /// Whether this sync began while another was in flight.
     overlaps: bool,
     /// When this sync began, in microseconds of [`Clock::micros`].
@@ -71,7 +82,11 @@ impl State {
     /// sync must end first.
     fn due_time(&self) -> Option<MonotonicMs> {
         let queued_since = self.queued_since?;
-        let next_begin = self.syncs.next_begin()?;
+        let next_begin = match self.rounds.next_begin(self.queued_bytes) {
+            None => self.syncs.next_begin()?,
+            // A round overlaps no other sync. Nothing else can end during it, so the mode stays.
+            next_round => next_round.filter(|_| self.syncs.is_idle())?,
+        };
         // One produce request wakes several shards, which finish one after another.
         let is_expected = |own: &ShardRequests| own.requests.is_empty() && own.shard.has_appends();
         let delay_ms = match self.shards.iter().any(is_expected) {
@@ -97,7 +112,11 @@ impl State {
             }
         }
         Some(JournalSync {
-            write: log_dir.begin_journal_write(all, now),
+            bytes: std::mem::take(&mut self.queued_bytes),
+            write: match self.rounds.are_on() {
+                true => log_dir.begin_journal_round(all, now),
+                false => log_dir.begin_journal_write(all, now),
+            },
             shards,
             overlaps: self.syncs.begin(now),
             begun: clock.micros(),
@@ -127,6 +146,8 @@ impl JournalWriter {
         let mut state = self.state.lock();
         if !requests.is_empty() {
             state.queued_since.get_or_insert(now);
+            let sizes = requests.iter().map(|(_, request)| request.size_bytes());
+            state.queued_bytes += sizes.sum::<usize>() as u64;
             let is_same = |own: &&mut ShardRequests| Arc::ptr_eq(&own.shard, shard);
             match state.shards.iter_mut().find(is_same) {
                 Some(own) => move_all(requests, &mut own.requests),
@@ -207,6 +228,19 @@ impl JournalSync {
         disk.wake_journal();
         let mut state = disk.journal_writer.state.lock();
         state.syncs.end(self.overlaps, micros);
+        if let Some(bytes_min) = disk.log_dir.in_place_bytes_min() {
+            let ended = Ended {
+                micros,
+                bytes: self.bytes,
+                is_large: self.bytes >= bytes_min as u64,
+            };
+            // A record that is only in the journal has had half of its writes.
+            let progress = || {
+                let owed = disk.log_dir.journal_unwritten_bytes() / 2;
+                disk.flushed_bytes.get().saturating_sub(owed)
+            };
+            state.rounds.on_ended(clock.now(), ended, progress);
+        }
     }
 }
 
@@ -219,16 +253,21 @@ pub(crate) async fn maintain(
     if is_recovered.wait_for(|done| *done).await.is_err() {
         return;
     }
+    // Every other sync of the volume waits behind these, including the controller's. So the window,
+    // which counts segments here, keeps a step short.
+    let mut window = Window::new(BACKGROUND_SYNCS_MIN).up_to(BACKGROUND_SYNCS_MAX);
     while !disk.log_dir.failed() {
         let log_dir = Arc::clone(&disk.log_dir);
         let now = clock.now();
-        match disk
-            .scheduler
-            .run(Class::Journal, None, move || log_dir.maintain_journal(now))
-            .await
-        {
-            Some(Ok(true)) => continue,
-            Some(Ok(false)) | None => {}
+        let syncs_max = window.bytes();
+        let step = move || log_dir.maintain_journal(now, syncs_max);
+        match disk.scheduler.run(Class::Journal, None, step).await {
+            Some(Ok(JournalStep::Synced(count))) => {
+                window.on_durable(count, clock.now().ms_since(now));
+                continue;
+            }
+            Some(Ok(JournalStep::Other)) => continue,
+            Some(Ok(JournalStep::Idle)) | None => {}
             Some(Err(error)) => {
                 warn!(%error, "maintain the journal");
                 clock.sleep(INTERVAL).await;

@@ -32,13 +32,17 @@ pub(super) struct Overlap {
 impl Overlap {
     /// Returns the time from which the next sync may begin, or `None` if one must end first.
     pub(super) fn next_begin(&self) -> Option<MonotonicMs> {
-        if self.in_flight == 0 {
+        if self.is_idle() {
             return Some(self.last_begun);
         }
         let micros = self.usual_micros();
         let interval_ms = (micros / SYNCS_MAX as u64).div_ceil(1_000);
         (self.in_flight < SYNCS_MAX && self.pause == 0 && micros >= SYNC_MICROS_MIN)
             .then(|| self.last_begun.plus_ms(interval_ms))
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight == 0
     }
 
     /// Records the begin of a sync, and returns whether another is in flight.

@@ -42,7 +42,7 @@ pub(crate) struct Scheduler {
     time_share: TimeShare,
     /// Notified when jobs wait for the end of a pause.
     has_paused: Notify,
-    /// The size from which a flush is large.
+    /// The size from which a flush is large. The others together fit into the smallest window.
     large_bytes_min: usize,
 }
 
@@ -65,7 +65,7 @@ impl Scheduler {
             admission: Mutex::new(Admission::new(sizes, config.flush_window_bytes_min)),
             time_share: TimeShare::default(),
             has_paused: Notify::new(),
-            large_bytes_min: config.flush_window_bytes_min / 2,
+            large_bytes_min: config.flush_window_bytes_min / sizes.flush_threads.max(2),
         }))
     }
 

@@ -75,12 +75,13 @@ impl BrokerHandle {
             .detector_settings(Duration::from_millis(session_ms));
         let settings = settings.filter(|_| self.degradations().is_empty());
         let disks = self.shared.disks();
-        let remedy = |id| {
+        let explain = |id| {
             let disk = disks.iter().find(|disk| disk.opened.directory_id == id);
-            disk.map(|disk| disk.remedy()).unwrap_or_default()
+            disk.map(|disk| (disk.slowest_volume(), disk.remedy()))
+                .unwrap_or_default()
         };
         settings.map_or_else(Vec::new, |settings| {
-            self.probes().saturations(settings, remedy)
+            self.probes().saturations(settings, explain)
         })
     }
 

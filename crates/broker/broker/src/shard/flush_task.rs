@@ -58,6 +58,7 @@ impl FlushTask {
             self.job.write_in_steps();
         }
         let topic_id = self.id.topic_id;
+        let bytes = bytes + self.job.journaled_bytes();
         disk.scheduler
             .submit_flush(tenant.as_ref(), topic_id, bytes, |on_sync| {
                 self.run(on_sync)

@@ -32,8 +32,8 @@ pub(crate) struct JournalEntry {
     pub(crate) bytes: usize,
 }
 
-/// A log's right to have its entries written. The entries of one ticket have no gap, and everything
-/// before the first of them is synced in the log's segments. The journal skips the entries of a
+/// A log's right to have its entries written. Everything before or between the entries of one ticket
+/// is synced in the log's segments. The journal skips the entries of a
 /// cancelled ticket, and the log then makes their batches durable with a flush.
 #[derive(Debug)]
 pub(crate) struct JournalTicket {

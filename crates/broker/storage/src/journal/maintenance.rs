@@ -30,9 +30,6 @@ const SPARE_FILES: usize = 2;
 const FREE_SPACE_FILES: u64 = 31;
 /// Maximum number of segments that one step syncs, or starts to write back.
 const STEP_SEGMENTS: usize = 8;
-/// The number of segments that may be synced at once under load. Each sync then waits in the disk's
-/// queue, so one after another they could not keep up.
-const CONCURRENT_SYNCS: usize = 64;
 /// The journal bytes that one sync of a segment should free on average, if the journal is large enough.
 const BYTES_PER_SYNC: usize = 2 << 20;
 /// Zeros are written in pieces of this size, so that syncs do not wait long for the disk.
@@ -40,9 +37,18 @@ const ZEROS_BYTES: usize = 256 << 10;
 /// The time between two checks that the journal's files are still in their directory.
 const CHECK_INTERVAL_MS: u64 = 1_000;
 
+/// What a step of the journal's maintenance has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Idle,
+    /// It has spent its time on syncing this many segments.
+    Synced(usize),
+    Other,
+}
+
 impl Journal {
-    /// Does one step of background work. Returns false if there was none.
-    pub(crate) fn maintain(&self, now: MonotonicMs) -> Result<bool, DiskError> {
+    /// Does one step of background work, in which up to `syncs_max` segments are synced at once.
+    pub(crate) fn maintain(&self, now: MonotonicMs, syncs_max: usize) -> Result<Step, DiskError> {
         self.dir.ensure_online()?;
         let control = &mut *self.control.lock();
         self.finish_recovery_with(control)?;
@@ -51,12 +57,16 @@ impl Journal {
             || location != self.best_location()
             || self.state.lock().phase == Phase::Stopped
         {
-            return self.replace(control).map(|()| true);
+            return self.replace(control).map(|()| Step::Other);
         }
-        let synced = self.sync_segments(self.place(location).config, now)?;
+        let synced = self.sync_segments(self.place(location).config, now, syncs_max)?;
         let freed = self.free_oldest(control)?;
         let erased = self.erase_expired(now)?;
-        Ok(self.grow(control)? || freed || synced || erased)
+        Ok(match self.grow(control)? || erased {
+            false if synced > 0 => Step::Synced(synced),
+            false if !freed => Step::Idle,
+            _ => Step::Other,
+        })
     }
 
     /// Asks maintenance to sync all journaled segments and erase all current entries without delay.
@@ -156,41 +166,62 @@ impl Journal {
 
     /// Starts the writeback of the segments with the most new data. Unlike a sync, this needs
     /// neither a metadata update nor a flush of the disk's cache.
+    ///
+    /// It also does not wait, so a journal on a faster volume could queue seconds of writes in front
+    /// of every sync. Therefore one in every few segments is synced.
     pub(crate) fn start_writeback(&self) -> bool {
         let mut state = self.state.lock();
-        let is_large = |dirty: &&mut DirtySegment| dirty.bytes >= self.config.writeback_bytes;
+        let is_large = |dirty: &&mut DirtySegment| {
+            dirty.bytes + dirty.head_start >= self.config.writeback_bytes
+        };
         let dirty = state.logs.values_mut().flat_map(|log| &mut log.dirty);
         let mut large = Vec::from_iter(dirty.filter(is_large));
-        large.sort_by_key(|dirty| Reverse(dirty.bytes));
-        let mut files = Vec::new();
+        large.sort_by_key(|dirty| Reverse(dirty.bytes + dirty.head_start));
+        let mut segments = Vec::new();
         for dirty in large.into_iter().take(STEP_SEGMENTS) {
             dirty.bytes = 0;
-            files.push(Arc::clone(&dirty.segment.file));
+            dirty.head_start = 0;
+            segments.push(Arc::clone(&dirty.segment));
+        }
+        state.unawaited_writebacks += segments.len();
+        let must_wait = state.unawaited_writebacks >= STEP_SEGMENTS;
+        if must_wait {
+            state.unawaited_writebacks = 0;
         }
         drop(state);
-        files.iter().for_each(|file| file.start_writeback());
-        !files.is_empty()
+        segments
+            .iter()
+            .for_each(|segment| segment.file.start_writeback());
+        if let Some(last) = segments.last().filter(|_| must_wait) {
+            // A lasting error has taken the directory offline, and the segment stays dirty after another.
+            let _ = last.sync(&self.dir);
+        }
+        !segments.is_empty()
     }
 
-    /// Syncs the segments that keep journal files from being freed: those that the journal has moved far
-    /// beyond, and otherwise those with entries in an oldest file that has expired.
-    fn sync_segments(&self, config: &JournalConfig, now: MonotonicMs) -> Result<bool, DiskError> {
+    /// Syncs the segments that keep journal files from being freed: those with entries in an oldest file
+    /// that has expired, and otherwise those that the journal has moved far beyond. Returns how many.
+    fn sync_segments(
+        &self,
+        config: &JournalConfig,
+        now: MonotonicMs,
+        syncs_max: usize,
+    ) -> Result<usize, DiskError> {
         let mut state = self.state.lock();
         let copy = |(id, dirty): (PartitionId, &DirtySegment)| (id, Arc::clone(&dirty.segment));
-        let mut due = Vec::from_iter(state.left_behind(config).take(CONCURRENT_SYNCS).map(copy));
+        let mut due = Vec::from_iter(state.left_behind(config).take(syncs_max).map(copy));
         let is_concurrent = due.len() > 1 && self.dir.files.allows_threads();
-        let is_oldest_due = state.used.front().is_some_and(|oldest| {
-            state.used.len() >= config.files_max
-                || state.is_expired(oldest, now, self.config.retention_ms / 4)
-        });
-        if is_oldest_due && due.is_empty() {
+        let is_expired = (state.used.front())
+            .is_some_and(|oldest| state.is_expired(oldest, now, self.config.retention_ms / 4));
+        let is_full = !state.used.is_empty() && state.used.len() >= config.files_max;
+        if is_expired || (is_full && due.is_empty()) {
             state.is_appending &= state.used.len() > 1;
-            due.extend(
-                state
-                    .dirty_below(state.end_of(0))
-                    .take(STEP_SEGMENTS)
-                    .map(copy),
-            );
+            let oldest = state.dirty_below(state.end_of(0));
+            let count = due.len().max(STEP_SEGMENTS.min(syncs_max));
+            let oldest = Vec::from_iter(oldest.take(count).map(copy));
+            if !oldest.is_empty() {
+                due = oldest;
+            }
         }
         drop(state);
         // Start the writeback of all these segments first: the disk then writes them concurrently,
@@ -209,7 +240,7 @@ impl Journal {
         } else {
             due.iter().try_for_each(sync)?;
         }
-        Ok(!due.is_empty())
+        Ok(due.len())
     }
 
     /// Frees the oldest files, as far as their segments are synced, with one change of the control file.
@@ -284,14 +315,18 @@ impl Journal {
         let Place { dir, config } = self.place(current.location);
         let size = config.file_bytes;
         let state = self.state.lock();
+        // One round can fill several files.
+        let spare_files = SPARE_FILES * if state.is_saturated { 4 } else { 1 };
         let (is_needed, free_files_min) = match current.location {
             Location::LogDir => (
-                state.is_wanted && state.free.len() < SPARE_FILES,
+                state.is_wanted && state.free.len() < spare_files,
                 FREE_SPACE_FILES,
             ),
             Location::Volume => (true, 1),
         };
         let has_run_out = state.free.is_empty() && state.used.len() >= SPARE_FILES;
+        // A saturated volume has no time to write zeros.
+        let is_urgent = has_run_out || state.is_saturated;
         drop(state);
         if !is_needed || current.files >= config.files_max {
             return Ok(false);
@@ -300,7 +335,7 @@ impl Journal {
         let fitting = space.map_or(0, |space| space.usable_bytes) / size as u64;
         let fitting = usize::try_from(fitting.saturating_sub(free_files_min)).unwrap_or(usize::MAX);
         self.state.lock().lacks_space = fitting == 0;
-        let wanted = if has_run_out { current.files } else { 1 };
+        let wanted = if is_urgent { current.files.max(1) } else { 1 };
         let count = wanted.min(fitting).min(config.files_max - current.files);
         if count == 0 {
             return Ok(false);
@@ -322,7 +357,7 @@ impl Journal {
         let files = numbers.map(create).collect::<Result<Vec<_>, DiskError>>()?;
         dir.sync_both(
             || dir.sync_dir(&dir.path),
-            || self.give_size(dir, &files, size, has_run_out),
+            || self.give_size(dir, &files, size, is_urgent),
         )?;
         let grown = Control {
             files: current.files + count,
@@ -344,18 +379,18 @@ impl Journal {
         dir: &DirState,
         files: &[JournalFile],
         size: usize,
-        has_run_out: bool,
+        is_urgent: bool,
     ) -> Result<(), DiskError> {
         let files = files.iter().map(|file| &*file.file.first);
         for file in files.clone() {
-            if has_run_out && file.allocate(size as u64).is_ok() {
+            if is_urgent && file.allocate(size as u64).is_ok() {
                 dir.check_write("extend journal", &dir.path, file.set_size(size as u64))?;
             } else {
                 self.write_zeros(dir, file, 0..size)?;
             }
         }
         // Sync afterwards, so that the file system can save the sizes of all files together.
-        for file in files.filter(|_| has_run_out) {
+        for file in files.filter(|_| is_urgent) {
             dir.check_sync("sync journal", &dir.path, file.sync())?;
         }
         Ok(())
@@ -426,7 +461,12 @@ impl State {
     }
 
     /// Records a sync of `segment` that began when `next_block` was the next block.
-    fn on_synced(&mut self, id: PartitionId, segment: &Arc<JournaledSegment>, next_block: u64) {
+    pub(super) fn on_synced(
+        &mut self,
+        id: PartitionId,
+        segment: &Arc<JournaledSegment>,
+        next_block: u64,
+    ) {
         let Some(log) = self.logs.get_mut(&id) else {
             return;
         };

@@ -44,6 +44,7 @@ pub struct FlushJob {
     snapshot_state: Option<(PendingEpochs, Arc<Shared>)>,
     snapshots: Vec<PendingSnapshot>,
     is_awaited: bool,
+    journaled_bytes: usize,
     /// Whether the job syncs with [`File::sync_in_steps`], which lets other fsyncs overtake it.
     is_stepwise: bool,
 }
@@ -84,6 +85,11 @@ impl FlushDone {
 }
 
 impl FlushJob {
+    /// Returns the bytes that this job writes although the journal has made them durable.
+    pub fn journaled_bytes(&self) -> usize {
+        self.journaled_bytes
+    }
+
     /// Returns whether produce acknowledgements wait for this flush, as they do for topics with
     /// fsync.
     pub fn is_awaited(&self) -> bool {
@@ -310,6 +316,7 @@ impl Log {
             derived: Arc::clone(&self.derived),
             snapshot_state,
             snapshots,
+            journaled_bytes: self.journaling.unwritten_bytes(),
             is_awaited: self.config.counts_flushed_only(),
             is_stepwise: !self.config.counts_flushed_only(),
         })

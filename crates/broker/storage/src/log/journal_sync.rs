@@ -22,6 +22,17 @@ pub struct JournalSyncRequest {
     generation: LogGeneration,
     up_to: Offset,
     pub(crate) entries: Vec<JournalEntry>,
+    pub(crate) route: Route,
+}
+
+/// How the appends of a request become durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// Through the journal, because the log has more to sync than its active segment's data.
+    JournalOnly,
+    Journal,
+    /// By a sync of their segment (docs/internals/storage.md#a-saturated-volume).
+    InPlace,
 }
 
 /// The result of a journal sync for one log, to be passed to [`Log::on_journal_synced`].
@@ -33,6 +44,11 @@ pub struct JournalSyncDone {
 }
 
 impl JournalSyncRequest {
+    /// Returns the size of the appends.
+    pub fn size_bytes(&self) -> usize {
+        self.entries.iter().map(|entry| entry.bytes).sum()
+    }
+
     pub(crate) fn end(self, is_durable: bool) -> JournalSyncDone {
         JournalSyncDone {
             generation: self.generation,
@@ -66,6 +82,11 @@ impl Log {
             generation: self.generation,
             up_to,
             entries,
+            route: if self.flushed.unsynced().is_empty() && !self.flushed.dir_sync().is_due() {
+                Route::Journal
+            } else {
+                Route::JournalOnly
+            },
         })
     }
 

@@ -94,6 +94,11 @@ impl Journaling {
         self.journal.on_synced_below(self.id, offset);
     }
 
+    /// Returns the journaled bytes that a flush would write too.
+    pub(super) fn unwritten_bytes(&self) -> usize {
+        self.journal.unwritten_bytes(self.id..=self.id)
+    }
+
     /// Returns whether the pending journal entries hold all batches from the offset `from` on.
     #[inline]
     pub(super) fn has_entries_from(&self, from: Offset) -> bool {

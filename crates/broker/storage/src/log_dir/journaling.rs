@@ -10,8 +10,8 @@ use ottla_types::{MonotonicMs, PartitionId};
 use super::LogDir;
 use crate::config::JournalConfig;
 use crate::error::{DiskError, LogDirError};
-use crate::journal::{JournalEntry, JournalStats, JournalVolumeProblem, Reserved};
-use crate::log::{JournalSyncDone, JournalSyncRequest, Log, Recovery};
+use crate::journal::{JournalEntry, JournalStats, JournalStep, JournalVolumeProblem, Reserved};
+use crate::log::{JournalSyncDone, JournalSyncRequest, Log, Recovery, Route};
 
 /// Appends that have their place in the journal, for [`LogDir::sync_journal`]. `T` identifies each
 /// log for the caller.
@@ -22,8 +22,13 @@ pub struct JournalWrite<T> {
     reserved: Reserved,
 }
 
-fn entries_of<T>(syncs: &[(T, JournalSyncRequest)]) -> Vec<&JournalEntry> {
-    syncs.iter().flat_map(|(_, sync)| &sync.entries).collect()
+/// Returns the entries for the journal, and those that are synced in place.
+fn entries_of<T>(syncs: &[(T, JournalSyncRequest)]) -> [Vec<&JournalEntry>; 2] {
+    let mut entries = [Vec::with_capacity(syncs.len()), Vec::new()];
+    for (_, sync) in syncs {
+        entries[usize::from(sync.route == Route::InPlace)].extend(&sync.entries);
+    }
+    entries
 }
 
 impl LogDir {
@@ -57,12 +62,52 @@ impl LogDir {
         syncs: Vec<(T, JournalSyncRequest)>,
         now: MonotonicMs,
     ) -> JournalWrite<T> {
-        let entries = entries_of(&syncs);
-        for entry in &entries {
+        let [entries, in_place] = entries_of(&syncs);
+        for entry in entries.iter().chain(&in_place) {
             entry.ticket.queued_bytes.fetch_sub(entry.bytes, Relaxed);
         }
         let reserved = self.journal.reserve(&entries, now);
         JournalWrite { syncs, reserved }
+    }
+
+    /// Like [`LogDir::begin_journal_write`], but the largest backlogs are synced in their segments
+    /// instead. Its sync must not overlap any other.
+    pub fn begin_journal_round<T>(
+        &self,
+        mut syncs: Vec<(T, JournalSyncRequest)>,
+        now: MonotonicMs,
+    ) -> JournalWrite<T> {
+        let entries = syncs.iter().flat_map(|(_, sync)| &sync.entries);
+        let mut largest = BTreeSet::from_iter(self.journal.largest_backlogs(entries));
+        let log_of = |sync: &JournalSyncRequest| Some(sync.entries.first()?.ticket.id);
+        for (_, sync) in syncs
+            .iter()
+            .filter(|(_, sync)| sync.route == Route::JournalOnly)
+        {
+            log_of(sync).map(|id| largest.remove(&id));
+        }
+        for (_, sync) in &mut syncs {
+            if log_of(sync).is_some_and(|id| largest.contains(&id)) {
+                sync.route = Route::InPlace;
+            }
+        }
+        let round = self.begin_journal_write(syncs, now);
+        self.journal.on_round();
+        round
+    }
+
+    /// Returns the journaled bytes that the disk has yet to write to their segments.
+    pub fn journal_unwritten_bytes(&self) -> u64 {
+        self.journal.unwritten_bytes(..) as u64
+    }
+
+    /// Returns the least size of a backlog that [`LogDir::begin_journal_round`] syncs in place, or
+    /// `None` if that gains nothing, because the journal has a volume of its own.
+    pub fn in_place_bytes_min(&self) -> Option<usize> {
+        let journal = &self.journal;
+        journal
+            .shares_volume()
+            .then_some(journal.config.in_place_bytes_min)
     }
 
     /// Makes the appends of `write` durable with one journal sync, and returns the results in the
@@ -70,11 +115,14 @@ impl LogDir {
     #[must_use]
     pub fn sync_journal<T>(&self, write: JournalWrite<T>) -> Vec<(T, JournalSyncDone)> {
         let JournalWrite { syncs, reserved } = write;
-        let results = self.journal.write_and_sync(&entries_of(&syncs), reserved);
-        let mut rest = &results[..];
+        let [entries, in_place] = entries_of(&syncs);
+        let write = || self.journal.write_and_sync(&entries, reserved);
+        let (synced, written) = self.journal.sync_in_place(&in_place, write);
+        let mut results = [&written[..], &synced[..]];
         let end = |(id, sync): (T, JournalSyncRequest)| {
+            let rest = &mut results[usize::from(sync.route == Route::InPlace)];
             let (own, later) = rest.split_at(sync.entries.len());
-            rest = later;
+            *rest = later;
             (id, sync.end(!own.contains(&false)))
         };
         syncs.into_iter().map(end).collect()
@@ -86,15 +134,19 @@ impl LogDir {
         self.journal.take_maintenance_request()
     }
 
-    /// Does one step of the journal's background work, and returns false if there was none. Call it
+    /// Does one step of the journal's background work, which syncs up to `syncs_max` segments at once. Call it
     /// after log recovery, at least once per second.
     ///
     /// # Errors
     /// Fails if a file cannot be written or synced. A transient error can be retried.
-    pub fn maintain_journal(&self, now: MonotonicMs) -> Result<bool, DiskError> {
-        let has_worked = self.journal.maintain(now)?;
+    pub fn maintain_journal(
+        &self,
+        now: MonotonicMs,
+        syncs_max: usize,
+    ) -> Result<JournalStep, DiskError> {
+        let step = self.journal.maintain(now, syncs_max)?;
         self.count_journal_strays()?;
-        Ok(has_worked)
+        Ok(step)
     }
 
     /// Starts the writeback of some segments that have gained much journaled data, and returns false if

@@ -305,9 +305,9 @@ fn a_power_loss_during_replay_loses_nothing() {
         });
         if let Ok((dir, _)) = LogDir::open(&root(), BrokerId(1), Arc::new(files.clone())) {
             // The journal must be kept for a log that has not been opened.
-            let _ = dir.maintain_journal(MonotonicMs(0));
+            let _ = dir.maintain_journal(MonotonicMs(0), 64);
             let _ = dir.open_log(TOPIC, id(), LogConfig::default(), NOW);
-            let _ = dir.maintain_journal(MonotonicMs(0));
+            let _ = dir.maintain_journal(MonotonicMs(0), 64);
         }
         let recovered = TestLog::open(files.after_power_loss(calls), LogConfig::default());
         assert_eq!(recovered.contents(), rig.contents());
@@ -371,7 +371,7 @@ fn a_failed_background_sync_is_repaired_by_replay() {
     });
     assert!(
         rig.dir
-            .maintain_journal(MonotonicMs(JOURNAL.retention_ms))
+            .maintain_journal(MonotonicMs(JOURNAL.retention_ms), 64)
             .is_err()
     );
     assert!(rig.dir.failed());

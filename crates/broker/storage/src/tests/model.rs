@@ -31,6 +31,10 @@ enum Step {
         from: usize,
         count: usize,
     },
+    /// An append that a round syncs in place if it is large, and journals otherwise.
+    Round {
+        records: usize,
+    },
     Flush,
     BeginFlush,
     FinishFlush,
@@ -68,6 +72,7 @@ fn step() -> impl Strategy<Value = Step> {
         5 => (0usize..6, 0u64..600).prop_map(|(batches, age_ms)| Step::Journal { batches, age_ms }),
         8 => (1usize..8).prop_map(|batches| Step::BeginJournalSyncs { batches }),
         8 => (0usize..2, 1usize..12).prop_map(|(from, count)| Step::FinishJournalSyncs { from, count }),
+        8 => (1usize..10).prop_map(|records| Step::Round { records }),
         4 => Just(Step::Flush),
         2 => Just(Step::BeginFlush),
         2 => Just(Step::FinishFlush),
@@ -246,6 +251,13 @@ fn run(steps: Vec<Step>, config: LogConfig) {
                     rig.complete(sync).unwrap();
                     rig.maintain_journal(0);
                 }
+            }
+            Step::Round { records } => {
+                syncs.drain(..).for_each(|sync| rig.complete(sync).unwrap());
+                let new = model.new_batch(records, true);
+                let appended = rig.log.append_as_leader(new, epoch(model.epoch), NOW);
+                model.batches.push(appended.unwrap().bytes);
+                rig.sync_round().unwrap();
             }
             Step::Flush => {
                 syncs

@@ -91,6 +91,7 @@ pub(super) fn idempotent_at(
 pub(super) const JOURNAL: crate::JournalConfig = crate::JournalConfig {
     file_bytes: 8192,
     files_max: 6,
+    in_place_bytes_min: 200,
     entry_bytes_max: 700,
     writeback_bytes: 10_000,
     retention_ms: 1_000,
@@ -175,6 +176,15 @@ impl TestLog {
         Some(self.dir.begin_journal_write(requests, MonotonicMs(0)))
     }
 
+    /// Like [`TestLog::sync_journal`] on a saturated volume.
+    pub(super) fn sync_round(&mut self) -> Result<(), crate::LogError> {
+        let Some(request) = self.log.begin_journal_sync() else {
+            return Ok(());
+        };
+        let round = (self.dir).begin_journal_round(vec![((), request)], MonotonicMs(0));
+        self.complete(round)
+    }
+
     pub(super) fn complete(
         &mut self,
         sync: crate::JournalWrite<()>,
@@ -185,7 +195,7 @@ impl TestLog {
 
     /// Does all of the journal's background work that is due `ms` after the flushes.
     pub(super) fn maintain_journal(&self, ms: u64) {
-        while self.dir.maintain_journal(MonotonicMs(ms)).unwrap() {}
+        while self.dir.maintain_journal(MonotonicMs(ms), 64).unwrap() != crate::JournalStep::Idle {}
     }
 
     pub(super) fn checkpoint_entry(&self, high_watermark: Offset) -> PartitionOffsets {

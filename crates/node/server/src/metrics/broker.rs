@@ -208,6 +208,8 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
             "Bytes written to the journal, including padding.";
         counter "ottla_journal_overflows_total" = stats.journal.overflows,
             "Journal syncs that found the journal full and synced the segment files instead.";
+        counter "ottla_journal_in_place_bytes_total" = stats.journal.in_place_bytes,
+            "Bytes of small appends that a saturated volume has written once, without the journal.";
         counter "ottla_broker_corrupt_batches_total" = counters.corrupt_batches,
             "Corrupt batches detected in transit or on disk.";
         gauge "ottla_broker_last_stable_offset_lag_max" = stats.last_stable_offset_lag,

@@ -67,6 +67,41 @@ fn a_record_that_is_synced_only_in_the_journal_survives_a_power_loss() {
         });
 }
 
+#[test]
+fn the_rounds_of_a_saturated_volume_lose_nothing_and_end_with_the_load() {
+    single_node()
+        .tune(|params| params.segment_bytes = 1 << 20)
+        .repeat(4)
+        .catches(Mutant::InPlaceNotSynced)
+        .run(|cluster| {
+            let id = cluster.partition();
+            let saturate = |cluster: &mut Cluster| {
+                use_journal(cluster, id);
+                cluster.delay_syncs(1, 0, 100 * MS);
+                let limit = cluster.now() + 10 * SECOND;
+                while cluster.broker(1).metrics_snapshot().journal.in_place_bytes == 0 {
+                    assert!(cluster.now() < limit, "there are no rounds");
+                    cluster.produce(id, &"x".repeat(1_000));
+                }
+                cluster.repair_disk(1, 0);
+            };
+            saturate(cluster);
+            cluster.produce(id, "journaled");
+            cluster.produce(id, &"y".repeat(5_000));
+            cluster.cut_power(1);
+            cluster.start(1);
+            assert_eq!(cluster.consume(id).pop().unwrap(), "y".repeat(5_000));
+
+            saturate(cluster);
+            let ends = cluster.count("no longer syncing in rounds");
+            for _ in 0..5 {
+                cluster.run_for(SECOND);
+                cluster.produce(id, "small");
+            }
+            assert_eq!(cluster.count("no longer syncing in rounds"), ends + 1);
+        });
+}
+
 /// On btrfs, the sync of the journal does not make the new segment's directory entry durable.
 #[test]
 fn a_record_survives_although_a_power_loss_undoes_the_roll_of_its_segment() {

@@ -51,8 +51,13 @@ fn start_probe(shared: &Shared, disk: &Arc<Disk>) {
         if let Some(disk) = probed.upgrade() {
             // Ignore errors. An I/O error has already marked the directory as failed, and a full
             // disk did respond, which is all that the probe measures.
+            let begun = clock.now();
             let _ = disk.log_dir.probe();
-            disk.gauge.lock().end(clock.now());
+            let between = clock.now();
+            disk.log_dir.probe_journal_volume();
+            let now = clock.now();
+            disk.on_probed([between.ms_since(begun), now.ms_since(between)]);
+            disk.gauge.lock().end(now);
         }
     });
 }
