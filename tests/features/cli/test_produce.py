@@ -123,6 +123,20 @@ def test_rejected_records_are_counted_and_reported(cli: Cli) -> None:
     contains(done.err, ["ottla topic create"], "a topic that does not exist is not created")
 
 
+def test_an_oversized_record_in_a_backlog_fails_alone_and_holds_up_no_other(cli: Cli) -> None:
+    topic = cli.topic("backlog", 1, max_message_bytes=20_000)
+    lines = [str(number) for number in range(1, 100_001)]
+    lines[49_999] = "x" * 30_000
+    done = cli.run("produce", topic, "--timeout", "8s", stdin="\n".join(lines), code=1)
+    contains(done.err, ["line 50000 of standard input", " 1 failed"], "only that record fails")
+    assert cli.lines(topic) == lines[:49_999] + lines[50_000:]
+
+
+def test_records_without_acknowledgements_are_not_called_delivered(cli: Cli) -> None:
+    done = cli.run("produce", cli.topic("unconfirmed", 1), "--acks", 0, stdin="x\n")
+    contains(done.err, ["sent without confirmation"], "the summary")
+
+
 def test_an_interrupt_flushes_the_lines_read_so_far(cli: Cli) -> None:
     topic = cli.topic("interrupt", 1)
     running = cli.start("produce", topic, stdin=subprocess.PIPE)

@@ -26,7 +26,7 @@ use self::{
 };
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
-    batching::Batching,
+    batching::{AcksArgument, Batching},
     failure::{Exit, Failure, Outcome},
     items::parse_pair,
     output::print_json,
@@ -345,7 +345,11 @@ fn report(arguments: &ProduceArguments, stats: &DeliveryStats, elapsed: Duration
     let topic = &arguments.topic;
     let bytes = show_bytes(stats.bytes());
     let records = counted(delivered, "record");
-    eprintln!("{records} ({bytes}) delivered to {topic} in {seconds:.1} s, {failed} failed");
+    let done = match arguments.batching.acks {
+        AcksArgument::None => "sent without confirmation",
+        AcksArgument::Leader | AcksArgument::All => "delivered",
+    };
+    eprintln!("{records} ({bytes}) {done} to {topic} in {seconds:.1} s, {failed} failed");
     if stats.maybe_written() > 0 {
         let count = stats.maybe_written();
         eprintln!("  {count} of the failed records may still have been written");

@@ -80,6 +80,8 @@ pub(super) struct Queue {
     is_draining: bool,
     /// Whether the producer epoch must be bumped before the next send, because of a sequence gap.
     must_bump: bool,
+    /// Whether a batch that was too large has left a gap, which the batches in flight will meet.
+    has_gap: bool,
     identity: Option<Identity>,
     next_sequence: i32,
     has_acked_batch: bool,
@@ -102,6 +104,7 @@ impl Queue {
             window: VecDeque::new(),
             is_draining: false,
             must_bump: false,
+            has_gap: false,
             identity: None,
             next_sequence: 0,
             has_acked_batch: false,
@@ -318,6 +321,7 @@ impl Queue {
             Outcome::TooLarge { .. } if batch.record_count() > 1 => self.retry_in_parts(batch),
             Outcome::TooLarge { code } => {
                 self.is_draining = true;
+                self.has_gap |= batch.transaction.is_none();
                 self.settle(order);
                 batch.fail(&rejected(code, batch.may_have_happened));
             }
@@ -343,6 +347,11 @@ impl Queue {
                 self.settle(order);
                 batch.fail(&with_history(error, batch.may_have_happened));
             }
+        }
+        // A broker that has refused a batch for its size expects the parts, and reports the gap only
+        // after seconds.
+        if self.in_flight.is_empty() && std::mem::take(&mut self.has_gap) {
+            self.must_bump |= !self.retry.iter().any(|batch| batch.may_have_happened);
         }
     }
 

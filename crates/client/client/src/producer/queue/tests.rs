@@ -221,6 +221,24 @@ fn a_batch_that_is_too_large_is_split_and_keeps_its_send_order() {
 }
 
 #[test]
+fn the_batches_after_an_oversized_record_get_a_new_epoch_at_once_unless_they_may_be_in_the_log() {
+    for (may_have_happened, expected) in [(false, (1, 0)), (true, (0, 2))] {
+        let now = Instant::now();
+        let (mut queue, _waiters) = after_first_ack(now, 2);
+        let mut sent = take_all(&mut queue, now);
+        let code = ErrorCode::MessageTooLarge;
+        queue.complete(sent.remove(0), Outcome::TooLarge { code }, now);
+        let held_back = Outcome::Retry {
+            reason: "x".to_owned(),
+            may_have_happened,
+            immediately: true,
+        };
+        queue.complete(sent.remove(0), held_back, now);
+        assert_eq!(sequences(&take_all(&mut queue, now)), [expected]);
+    }
+}
+
+#[test]
 fn unsent_batch_expires_as_definitely_not_written() {
     let now = Instant::now();
     let mut queue = queue();
