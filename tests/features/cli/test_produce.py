@@ -132,6 +132,12 @@ def test_an_oversized_record_in_a_backlog_fails_alone_and_holds_up_no_other(cli:
     assert cli.lines(topic) == lines[:49_999] + lines[50_000:]
 
 
+def test_json_input_in_latin_1_is_refused_with_its_cause(cli: Cli, tmp_path: Path) -> None:
+    (tmp_path / "old.jsonl").write_bytes('{"value":"café"}\n'.encode("latin-1"))
+    done = cli.attempt("produce", cli.topic("latin", 1), "--input", "json", tmp_path / "old.jsonl")
+    contains(done.err, ["line 1 of", "not UTF-8"], "the error")
+
+
 def test_records_without_acknowledgements_are_not_called_delivered(cli: Cli) -> None:
     done = cli.run("produce", cli.topic("unconfirmed", 1), "--acks", 0, stdin="x\n")
     contains(done.err, ["sent without confirmation"], "the summary")

@@ -127,7 +127,7 @@ impl LineParser {
     }
 
     async fn read_json(&mut self, line: &Bytes, record: &mut ProducerRecord) -> Result<(), String> {
-        let input = InputRecord::parse_shared(line).map_err(|error| explain(&error))?;
+        let input = InputRecord::parse_shared(line).map_err(|error| explain(&error, line))?;
         record.headers.extend(input.headers);
         // A key in the JSON object overrides `--key`.
         if let Some(key) = input.key {
@@ -149,8 +149,11 @@ impl LineParser {
     }
 }
 
-fn explain(error: &TextError) -> String {
+fn explain(error: &TextError, line: &[u8]) -> String {
     match error {
+        TextError::Json(_) if str::from_utf8(line).is_err() => {
+            "it is not UTF-8, which JSON must be. Convert the input with `iconv`".to_owned()
+        }
         TextError::Json(error) if error.to_string().contains("`ottla_export`") => {
             "this is an exported topic, which `ottla topic import` reads".to_owned()
         }
