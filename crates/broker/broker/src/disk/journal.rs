@@ -219,7 +219,10 @@ impl JournalSync {
         let now = clock.now();
         disk.scheduler.on_awaited_sync(self.begun);
         let sync = || disk.log_dir.sync_journal(self.write);
-        let mut results = disk.flushes.during(now, sync).into_iter();
+        let results = disk.flushes.during(now, sync);
+        // A sync that has skipped all its entries says nothing about the disk.
+        let has_written = results.iter().any(|(_, done)| done.is_durable());
+        let mut results = results.into_iter();
         let micros = clock.micros().saturating_sub(self.begun);
         for (shard, count) in self.shards {
             let done = results.by_ref().take(count).collect();
@@ -228,7 +231,7 @@ impl JournalSync {
         disk.wake_journal();
         let mut state = disk.journal_writer.state.lock();
         state.syncs.end(self.overlaps, micros);
-        if let Some(bytes_min) = disk.log_dir.in_place_bytes_min() {
+        if let Some(bytes_min) = disk.log_dir.in_place_bytes_min().filter(|_| has_written) {
             let ended = Ended {
                 micros,
                 bytes: self.bytes,
