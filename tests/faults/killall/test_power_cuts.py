@@ -101,7 +101,7 @@ def test_power_losses_of_a_saturated_volume_lose_no_acknowledged_record(
 ) -> None:
     """Each cut comes while the node syncs its largest backlogs in place, and journals those of a quiet topic."""
     disk = SmallDisk(workspace, "disk", 4 * DISK_MIB, file_system)
-    client = {"reconnect.backoff.max.ms": 100, "log_level": 0, "batch.size": 16384, "queue.buffering.max.kbytes": 2048}
+    client = {"reconnect.backoff.max.ms": 100, "log_level": 0, "batch.size": 50000, "queue.buffering.max.kbytes": 2048}
     with OttlaProcesses(binary, brokers=1, extra={"log.dirs": str(disk.path / "logs")}) as cluster:
         address = cluster.nodes[1].http
         for topic in ("busy", "quiet"):
@@ -112,7 +112,7 @@ def test_power_losses_of_a_saturated_volume_lose_no_acknowledged_record(
         ):
             for _ in range(cuts):
                 with cgroups.disk_limit(cluster, 1, 4):
-                    until("rounds", 120, lambda: http.metric(address, IN_PLACE))
+                    until("rounds", 60, lambda: http.metric(address, IN_PLACE))
                     time.sleep(random.uniform(0, 1))
                     cluster.kill(1)
                 with busy.idle(), quiet.idle():
