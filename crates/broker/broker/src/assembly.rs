@@ -284,10 +284,7 @@ impl Parts {
             let journal = journal::maintain(disk(), clock, is_recovered.clone());
             tasks.extend([
                 Task::vital_until_done("maintenance", maintenance::run(shared(), disk())),
-                Task::vital_until_done(
-                    "writeback",
-                    journal::write_back(disk(), self.shared.clock.clone()),
-                ),
+                Task::vital_until_done("writeback", journal::write_back(disk())),
                 Task::vital_until_done("trash", maintenance::empty_trash(shared(), disk())),
                 Task::vital_until_done(
                     "high_watermarks",

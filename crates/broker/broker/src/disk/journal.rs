@@ -13,6 +13,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 use tracing::warn;
 
+use ottla_partition::Window;
 use ottla_storage::{JournalStep, JournalSyncRequest, JournalWrite, LogDir};
 use ottla_types::{MonotonicMs, PartitionId};
 
@@ -28,11 +29,10 @@ use crate::{
 
 /// Maximum delay between two runs of the journal's maintenance.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The most segments that maintenance syncs at once. Each sync waits in the disk's queue, so one after
-/// another they could not keep up.
+/// The bounds of how many segments maintenance syncs at once. Each sync waits in the disk's queue, so
+/// one after another they could not keep up.
+const BACKGROUND_SYNCS_MIN: usize = 1;
 const BACKGROUND_SYNCS_MAX: usize = 64;
-/// The most segments whose writeback is in flight.
-const WRITEBACKS_MAX: usize = 8;
 /// How long a sync waits at most for the shards that are still appending.
 const GROUP_DELAY_MS_MAX: u64 = 2;
 
@@ -219,10 +219,7 @@ impl JournalSync {
         let now = clock.now();
         disk.scheduler.on_awaited_sync(self.begun);
         let sync = || disk.log_dir.sync_journal(self.write);
-        let results = disk.flushes.during(now, sync);
-        // A sync that has skipped all its entries says nothing about the disk.
-        let has_written = results.iter().any(|(_, done)| done.is_durable());
-        let mut results = results.into_iter();
+        let mut results = disk.flushes.during(now, sync).into_iter();
         let micros = clock.micros().saturating_sub(self.begun);
         for (shard, count) in self.shards {
             let done = results.by_ref().take(count).collect();
@@ -231,7 +228,7 @@ impl JournalSync {
         disk.wake_journal();
         let mut state = disk.journal_writer.state.lock();
         state.syncs.end(self.overlaps, micros);
-        if let Some(bytes_min) = disk.log_dir.in_place_bytes_min().filter(|_| has_written) {
+        if let Some(bytes_min) = disk.log_dir.in_place_bytes_min() {
             let ended = Ended {
                 micros,
                 bytes: self.bytes,
@@ -247,16 +244,6 @@ impl JournalSync {
     }
 }
 
-/// Returns how many segments the next step may write at once, after one of `count` took `ms`.
-/// Every other sync of the volume waits behind a step, including the controller's.
-fn paced(count: usize, ms: u64) -> usize {
-    match ms {
-        ..250 => 2 * count,
-        250..500 => count,
-        500.. => (count / 2).max(1),
-    }
-}
-
 /// Maintains the journal from the end of log recovery until the log directory fails.
 pub(crate) async fn maintain(
     disk: Arc<Disk>,
@@ -266,14 +253,17 @@ pub(crate) async fn maintain(
     if is_recovered.wait_for(|done| *done).await.is_err() {
         return;
     }
-    let mut syncs_max = 1;
+    // Every other sync of the volume waits behind these, including the controller's. So the window,
+    // which counts segments here, keeps a step short.
+    let mut window = Window::new(BACKGROUND_SYNCS_MIN).up_to(BACKGROUND_SYNCS_MAX);
     while !disk.log_dir.failed() {
         let log_dir = Arc::clone(&disk.log_dir);
         let now = clock.now();
+        let syncs_max = window.bytes();
         let step = move || log_dir.maintain_journal(now, syncs_max);
         match disk.scheduler.run(Class::Journal, None, step).await {
             Some(Ok(JournalStep::Synced(count))) => {
-                syncs_max = paced(count, clock.now().ms_since(now)).min(BACKGROUND_SYNCS_MAX);
+                window.on_durable(count, clock.now().ms_since(now));
                 continue;
             }
             Some(Ok(JournalStep::Other)) => continue,
@@ -291,18 +281,12 @@ pub(crate) async fn maintain(
 
 /// Starts the writeback of journaled segments as they grow. The journal's maintenance cannot do that: on a
 /// busy disk its syncs take so long that a backlog would build up, and then delay acknowledgements.
-pub(crate) async fn write_back(disk: Arc<Disk>, clock: Clock) {
-    let mut segments_max = 1;
+pub(crate) async fn write_back(disk: Arc<Disk>) {
     while !disk.log_dir.failed() {
         let log_dir = Arc::clone(&disk.log_dir);
-        let now = clock.now();
-        let step = move || log_dir.write_back_journaled(segments_max);
-        match disk.scheduler.run(Class::Journal, None, step).await {
-            Some(JournalStep::Synced(count)) => {
-                segments_max = paced(count, clock.now().ms_since(now)).min(WRITEBACKS_MAX);
-            }
-            Some(JournalStep::Other) => {}
-            Some(JournalStep::Idle) | None => disk.writeback_work.notified().await,
+        let step = move || log_dir.write_back_journaled();
+        if disk.scheduler.run(Class::Journal, None, step).await != Some(true) {
+            disk.writeback_work.notified().await;
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::files::{Access, File, write_bytes_at};
 const SPARE_FILES: usize = 2;
 /// A journal in the log directory grows only while the disk has space for this many more files.
 const FREE_SPACE_FILES: u64 = 31;
-/// Maximum number of segments that one step syncs one after another.
+/// Maximum number of segments that one step syncs, or starts to write back.
 const STEP_SEGMENTS: usize = 8;
 /// The journal bytes that one sync of a segment should free on average, if the journal is large enough.
 const BYTES_PER_SYNC: usize = 2 << 20;
@@ -41,7 +41,7 @@ const CHECK_INTERVAL_MS: u64 = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Idle,
-    /// It has waited for the writes of this many segments.
+    /// It has spent its time on syncing this many segments.
     Synced(usize),
     Other,
 }
@@ -168,8 +168,8 @@ impl Journal {
     /// neither a metadata update nor a flush of the disk's cache.
     ///
     /// It also does not wait, so a journal on a faster volume could queue seconds of writes in front
-    /// of every sync. Therefore one in every `segments_max` segments is synced.
-    pub(crate) fn start_writeback(&self, segments_max: usize) -> Step {
+    /// of every sync. Therefore one in every few segments is synced.
+    pub(crate) fn start_writeback(&self) -> bool {
         let mut state = self.state.lock();
         let is_large = |dirty: &&mut DirtySegment| {
             dirty.bytes + dirty.head_start >= self.config.writeback_bytes
@@ -178,13 +178,13 @@ impl Journal {
         let mut large = Vec::from_iter(dirty.filter(is_large));
         large.sort_by_key(|dirty| Reverse(dirty.bytes + dirty.head_start));
         let mut segments = Vec::new();
-        for dirty in large.into_iter().take(segments_max) {
+        for dirty in large.into_iter().take(STEP_SEGMENTS) {
             dirty.bytes = 0;
             dirty.head_start = 0;
             segments.push(Arc::clone(&dirty.segment));
         }
         state.unawaited_writebacks += segments.len();
-        let must_wait = state.unawaited_writebacks >= segments_max;
+        let must_wait = state.unawaited_writebacks >= STEP_SEGMENTS;
         if must_wait {
             state.unawaited_writebacks = 0;
         }
@@ -192,15 +192,11 @@ impl Journal {
         segments
             .iter()
             .for_each(|segment| segment.file.start_writeback());
-        match segments.last() {
-            None => Step::Idle,
-            Some(_) if !must_wait => Step::Other,
-            Some(last) => {
-                // A lasting error has taken the directory offline, and the segment stays dirty after another.
-                let _ = last.sync(&self.dir);
-                Step::Synced(segments_max)
-            }
+        if let Some(last) = segments.last().filter(|_| must_wait) {
+            // A lasting error has taken the directory offline, and the segment stays dirty after another.
+            let _ = last.sync(&self.dir);
         }
+        !segments.is_empty()
     }
 
     /// Syncs the segments that keep journal files from being freed: those with entries in an oldest file

@@ -43,13 +43,6 @@ pub struct JournalSyncDone {
     is_durable: bool,
 }
 
-impl JournalSyncDone {
-    /// Returns false if the appends still need a flush.
-    pub fn is_durable(&self) -> bool {
-        self.is_durable
-    }
-}
-
 impl JournalSyncRequest {
     /// Returns the size of the appends.
     pub fn size_bytes(&self) -> usize {

@@ -149,10 +149,10 @@ impl LogDir {
         Ok(step)
     }
 
-    /// Starts the writeback of up to `segments_max` segments that have gained much journaled data. It
-    /// waits for the disk once for that many.
-    pub fn write_back_journaled(&self, segments_max: usize) -> JournalStep {
-        self.journal.start_writeback(segments_max)
+    /// Starts the writeback of some segments that have gained much journaled data, and returns false if
+    /// there were none. It blocks only while the device's queue is full.
+    pub fn write_back_journaled(&self) -> bool {
+        self.journal.start_writeback()
     }
 
     /// Returns whether the journal of the previous process is known to have lost entries of any log.

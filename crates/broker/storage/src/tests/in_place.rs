@@ -35,8 +35,7 @@ fn a_large_backlog_is_written_once_and_a_small_one_is_journaled() {
 #[test]
 fn a_round_across_a_roll_survives_a_power_loss() {
     let mut rig = journaled(config());
-    while rig.log.segment_count() < 4 {
-        rig.maintain_journal(0);
+    while rig.log.segment_count() < 3 {
         append_large(&mut rig);
         rig.sync_round().unwrap();
         assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
